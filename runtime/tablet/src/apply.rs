@@ -22,7 +22,7 @@ use dkc_kv::{
 use crate::budget::{ENTRY_FULL_BYTES, Meter, UNBUDGETED_ANSWERS_MAX_BYTES};
 use crate::head::{Head, garbage_row, slot_of_row};
 use crate::migrate::OldRule;
-use crate::overlay::Overlay;
+use crate::overlay::{Content, Overlay};
 use crate::rows::{
     KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, capability_row,
     conversion_row, encode_record, encode_sweep, expiry_row, marker_rows,
@@ -417,7 +417,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// Rewrites a key with a new header, keeping its value or elements.
     pub(super) fn rewrite_header(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
         match key_row.any_head().cloned() {
-            Some(head) => self.put_head(key_row, header, &head),
+            Some(head) => self.put_head(key_row, header, head),
             None => self.put(key_row, header, encode_record(header, [value, &[]]), value.len()),
         }
     }
@@ -507,18 +507,18 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// removed instead.
     pub fn put(&mut self, key_row: KeyRow, header: &RecordHeader, encoded: Bytes, value_bytes: usize) {
         self.abandon_elements(&key_row);
-        self.put_row(key_row, header, encoded, value_bytes as u64, None);
+        self.put_row(key_row, header, Content::Encoded(encoded), value_bytes as u64, None);
     }
 
     /// Writes the head of a collection or paged string. If the key held another one, its rows become garbage.
     /// If the new head has already expired, the key is removed instead.
-    pub fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: &Head) {
+    pub fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: Head) {
         let is_other = |present: &Head| present.incarnation != head.incarnation;
         if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
             self.abandon_elements(&key_row);
         }
         if self.expires_at_once(&key_row, header) {
-            self.add_garbage(&key_row, head);
+            self.add_garbage(&key_row, &head);
         }
         if head.has_entry_rows() {
             // A rename or a copy may move an unconverted collection to a key that the conversion to trees has
@@ -527,7 +527,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
                 self.set_conversion(Some(key_row.row.clone()));
             }
         }
-        self.put_row(key_row, header, head.encode(header), head.counted_bytes(), head.fields_due_ms());
+        let (value_bytes, fields_due_ms) = (head.counted_bytes(), head.fields_due_ms());
+        self.put_row(key_row, header, Content::of_head(header, head), value_bytes, fields_due_ms);
     }
 
     /// Records in the rows that the tablet uses a capability and all earlier ones, unless it already does.
@@ -567,7 +568,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         &mut self,
         key_row: KeyRow,
         header: &RecordHeader,
-        encoded: Bytes,
+        content: Content,
         value_bytes: u64,
         fields_due_ms: Option<u64>,
     ) {
@@ -592,7 +593,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         {
             self.tablet.census.note_mark(key_row.key.namespace.as_str(), &key_row.row, at_ms, 1);
         }
-        self.changes.insert(key_row.row, Some(encoded));
+        self.changes.write(key_row.row, content);
     }
 
     pub(super) fn add_expiry_row(&mut self, namespace: &Namespace, data_row: &[u8], at_ms: u64) {

@@ -189,11 +189,16 @@ impl Head {
         self.bytes = self.bytes + bytes(new) - bytes(old);
     }
 
-    pub fn encode(&self, header: &RecordHeader) -> Bytes {
+    /// The size of the head's data row.
+    pub fn encoded_bytes(&self) -> usize {
         let tree_bytes = self.contents.as_ref().map_or(0, |contents| {
             8 + 8 + 4 + contents.rows_from.as_ref().map_or(0, Bytes::len) + contents.tree.root.bytes().len()
         });
-        let mut out = BytesMut::with_capacity(RECORD_HEADER_BYTES + HEAD_BYTES + tree_bytes);
+        RECORD_HEADER_BYTES + HEAD_BYTES + tree_bytes
+    }
+
+    pub fn encode(&self, header: &RecordHeader) -> Bytes {
+        let mut out = BytesMut::with_capacity(self.encoded_bytes());
         out.put_u8(if self.contents.is_some() { FORMAT_TREE_HEAD } else { FORMAT_HEAD });
         header.encode(&mut out);
         out.put_u8(self.kind as u8);
@@ -249,19 +254,18 @@ impl Head {
 }
 
 /// Returns the prefix that all element rows of a collection share.
-pub fn element_prefix(slot: SlotId, incarnation: u64) -> Vec<u8> {
+pub fn element_prefix(slot: SlotId, incarnation: u64) -> [u8; PREFIX_BYTES] {
     prefix(KIND_ELEMENT, slot, incarnation)
 }
 
 pub fn garbage_row(slot: SlotId, incarnation: u64) -> Vec<u8> {
-    prefix(KIND_GARBAGE, slot, incarnation)
+    prefix(KIND_GARBAGE, slot, incarnation).to_vec()
 }
 
-fn prefix(kind: u8, slot: SlotId, incarnation: u64) -> Vec<u8> {
-    let mut row = Vec::with_capacity(PREFIX_BYTES + 32);
-    row.push(kind);
-    row.extend_from_slice(&slot.0.to_be_bytes());
-    row.extend_from_slice(&incarnation.to_be_bytes());
+fn prefix(kind: u8, slot: SlotId, incarnation: u64) -> [u8; PREFIX_BYTES] {
+    let mut row = [kind; PREFIX_BYTES];
+    row[1..3].copy_from_slice(&slot.0.to_be_bytes());
+    row[3..].copy_from_slice(&incarnation.to_be_bytes());
     row
 }
 

@@ -4,7 +4,14 @@
 //! Commands look rows up far more often than they scan them, so the rows are in a hash table, and the first
 //! scan sorts them. The table's random seed keeps clients from choosing colliding keys. No result depends on
 //! it (R1).
+//!
+//! The overlay is also the write cache of collections. It keeps their heads decoded, and encodes each once
+//! for the batch. A command copies a page at its first edit, so that it can be rolled back, and then edits
+//! that copy in place.
+//!
+//! *Invariant (R1):* a row counts with the size of its encoded value, in whichever form it is kept.
 
+mod content;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +25,8 @@ use parking_lot::Mutex;
 
 use crate::Changes;
 use crate::budget::ROW_COST_BYTES;
-use crate::page::Page;
+use crate::page::{Page, PageEdit};
+pub use content::{Content, DecodedHead};
 
 #[derive(Debug, Default)]
 pub struct Overlay {
@@ -46,14 +54,6 @@ struct ChangedRow {
     written_at: u64,
 }
 
-#[derive(Debug)]
-struct Content {
-    /// `None` for a removed row.
-    value: Option<Bytes>,
-    /// Whether the value was written as a [`Page`], so that it needs no validation.
-    is_page: bool,
-}
-
 #[derive(Debug, Clone, Copy)]
 struct RunningCommand {
     rows_before: usize,
@@ -63,26 +63,53 @@ struct RunningCommand {
     bytes: usize,
 }
 
-fn value_bytes(value: &Option<Bytes>) -> usize {
-    value.as_ref().map_or(0, Bytes::len)
-}
-
 impl Overlay {
     /// Writes a row, or removes it with `None`.
     pub fn insert(&mut self, row: Vec<u8>, value: Option<Bytes>) {
-        self.write(row, Content { value, is_page: false });
+        self.write(row, value.map_or(Content::Removed, Content::Encoded));
     }
 
-    /// Like `insert`, for a page of a tree.
-    pub fn insert_page(&mut self, row: &[u8], page: Option<Page>) {
-        self.write(row, Content { is_page: page.is_some(), value: page.map(Page::into_bytes) });
+    /// Writes a page after an edit. Unless the edit is [`PageEdit::Keep`], `page` is the row's current page.
+    pub fn edit_page(&mut self, row: &[u8], mut page: Page, edit: &PageEdit<'_>) {
+        let hash = self.hasher.hash_one(row);
+        let position = self.position(hash, row);
+        if let Some(changed) = position.map(|at| &mut self.rows[at])
+            && self.command.is_none_or(|command| changed.written_at > command.writes_before)
+            && let Content::Page(own) = &mut changed.content
+            && !matches!(edit, PageEdit::Keep)
+        {
+            debug_assert!(page == *own, "the cursor is outdated");
+            drop(page);
+            let old_bytes = own.bytes().len();
+            own.apply(edit);
+            self.writes += 1;
+            changed.written_at = self.writes;
+            let commands_bytes = self.command.as_mut().map(|command| &mut command.bytes);
+            for bytes in commands_bytes.into_iter().chain([&mut self.bytes]) {
+                *bytes = *bytes + own.bytes().len() - old_bytes;
+            }
+            return;
+        }
+        page.apply(edit);
+        self.write_at(row, hash, position, Content::Page(page));
     }
 
-    fn write(&mut self, row: impl AsRef<[u8]> + Into<Vec<u8>>, content: Content) {
+    pub fn write(&mut self, row: impl AsRef<[u8]> + Into<Vec<u8>>, content: Content) {
+        let hash = self.hasher.hash_one(row.as_ref());
+        let position = self.position(hash, row.as_ref());
+        self.write_at(row, hash, position, content);
+    }
+
+    fn write_at(
+        &mut self,
+        row: impl AsRef<[u8]> + Into<Vec<u8>>,
+        hash: u64,
+        position: Option<usize>,
+        content: Content,
+    ) {
         self.writes += 1;
-        let (hash, new_bytes) = (self.hasher.hash_one(row.as_ref()), value_bytes(&content.value));
-        let row_bytes = ROW_COST_BYTES + row.as_ref().len();
-        let Some(at) = self.position(hash, row.as_ref()) else {
+        let (row_bytes, new_bytes) = (ROW_COST_BYTES + row.as_ref().len(), content.size_bytes());
+        let Some(at) = position else {
             self.bytes += row_bytes + new_bytes;
             self.command.iter_mut().for_each(|command| command.bytes += row_bytes + new_bytes);
             self.by_hash.insert_unique(hash, self.rows.len(), |at| self.rows[*at].hash);
@@ -91,7 +118,7 @@ impl Overlay {
         let changed = &mut self.rows[at];
         let old = std::mem::replace(&mut changed.content, content);
         let (old_bytes, written_at) =
-            (value_bytes(&old.value), std::mem::replace(&mut changed.written_at, self.writes));
+            (old.size_bytes(), std::mem::replace(&mut changed.written_at, self.writes));
         self.bytes = self.bytes + new_bytes - old_bytes;
         match &mut self.command {
             Some(command) if written_at > command.writes_before => {
@@ -110,8 +137,9 @@ impl Overlay {
         self.by_hash.find(hash, |at| self.rows[*at].row == row).copied()
     }
 
+    /// Returns the row's new content, or `None` if the batch has not changed the row.
     #[inline]
-    fn content(&self, row: &[u8]) -> Option<&Content> {
+    pub fn get(&self, row: &[u8]) -> Option<&Content> {
         if self.rows.is_empty() {
             return None;
         }
@@ -126,7 +154,8 @@ impl Overlay {
     /// change, because earlier releases count so (R1).
     pub fn append(&mut self, rows: Vec<(Vec<u8>, Option<Bytes>)>) {
         debug_assert!(self.command.is_none(), "the rows could not be rolled back");
-        let sizes = rows.iter().map(|(row, value)| ROW_COST_BYTES + row.len() + value_bytes(value));
+        let sizes =
+            rows.iter().map(|(row, value)| ROW_COST_BYTES + row.len() + value.as_ref().map_or(0, Bytes::len));
         let bytes = self.bytes + sizes.sum::<usize>();
         self.rows.reserve(rows.len());
         self.by_hash.reserve(rows.len(), |at| self.rows[*at].hash);
@@ -134,22 +163,8 @@ impl Overlay {
         self.bytes = bytes;
     }
 
-    /// Returns the row's new value, or `None` if the batch has not changed the row.
-    #[inline]
-    pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
-        self.content(row).map(|content| &content.value)
-    }
-
-    /// Like `get`, for a page of a tree.
-    #[inline]
-    pub fn page(&self, row: &[u8]) -> Option<Result<Option<Page>, dkc_kv::codec::BadBytes>> {
-        let Content { value, is_page } = self.content(row)?;
-        let decode = |bytes| if *is_page { Ok(Page::from_valid(bytes)) } else { Page::decode(bytes) };
-        Some(value.clone().map(decode).transpose())
-    }
-
     /// Returns the changed rows in key order, starting at `from`.
-    pub fn rows_from<'o>(&'o self, from: &[u8]) -> impl Iterator<Item = (&'o Vec<u8>, &'o Option<Bytes>)> {
+    pub fn rows_from<'o>(&'o self, from: &[u8]) -> impl Iterator<Item = (&'o Vec<u8>, &'o Content)> {
         let mut by_order = self.by_order.lock();
         for (at, changed) in self.rows.iter().enumerate().skip(by_order.len()) {
             by_order.insert(changed.row.clone(), at);
@@ -162,7 +177,7 @@ impl Overlay {
         std::iter::successors(first_from(Bound::Included(from)), move |last| {
             first_from(Bound::Excluded(&last.row))
         })
-        .map(|changed| (&changed.row, &changed.content.value))
+        .map(|changed| (&changed.row, &changed.content))
     }
 
     /// Counts every write of a row. A difference shows that an operation has written.
@@ -209,6 +224,6 @@ impl Overlay {
     /// Returns the changes of all finished commands.
     pub fn into_changes(mut self) -> Changes {
         self.roll_back();
-        self.rows.into_iter().map(|changed| (changed.row, changed.content.value)).collect()
+        self.rows.into_iter().map(|changed| (changed.row, changed.content.into_value())).collect()
     }
 }

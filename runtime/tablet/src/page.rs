@@ -1,29 +1,64 @@
-//! Encodes one page of a collection's tree, which is an immutable array of keys and values.
+//! Encodes one page of a collection's tree, which is an array of keys and values.
 //!
 //! ```text
 //! page   u8 level (0 = leaf) | u32 items | for each item: u32 end of its key, u32 end of its value | data
 //! child  the value of an item above the leaves: u64 page number | u64 entries below it | u32 size of the page
 //! ```
 //!
-//! The ends are offsets into the data, so a page is searched without being decoded.
+//! The ends are offsets into the data, so a page is searched without being decoded. Clones of a page share
+//! its bytes. An edit changes them in place if no other clone exists, and otherwise copies them.
 
 use std::cmp::Ordering;
 use std::ops::Range;
+use std::sync::Arc;
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use dkc_kv::codec::BadBytes;
 
 const HEADER_BYTES: usize = 1 + 4;
 const ENDS_BYTES: usize = 4 + 4;
 const CHILD_BYTES: usize = 8 + 8 + 4;
+/// The unused capacity that a page may take into the store, which counts only its length.
+const SPARE_MAX_BYTES: usize = 64;
 
 /// A key and its value.
 pub type Item<'a> = (&'a [u8], &'a [u8]);
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Page {
-    bytes: Bytes,
+    buffer: Buffer,
     length: usize,
+}
+
+#[derive(Debug, Clone)]
+enum Buffer {
+    Stored(Bytes),
+    Edited(Arc<Vec<u8>>),
+}
+
+impl AsRef<[u8]> for Page {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes()
+    }
+}
+
+impl PartialEq for Page {
+    fn eq(&self, other: &Page) -> bool {
+        self.bytes() == other.bytes()
+    }
+}
+
+impl Eq for Page {}
+
+/// A change to one page.
+#[derive(Debug, Clone)]
+pub enum PageEdit<'a> {
+    /// Replaces a range of items.
+    Splice(Range<usize>, &'a [Item<'a>]),
+    /// Replaces an inner page's reference to one child.
+    SetChild(usize, Child),
+    /// Leaves the page as it is.
+    Keep,
 }
 
 /// A parent page's reference to one child page.
@@ -56,6 +91,21 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(*bytes[at..].first_chunk().expect("`decode` has checked the offsets"))
 }
 
+fn items_bytes(items: &[Item<'_>]) -> usize {
+    items.iter().map(|(key, value)| key.len() + value.len()).sum()
+}
+
+/// Adds `shift` to each offset. The sum wraps, so that a shift can be negative.
+fn shift_ends(ends: &mut [u8], shift: usize) {
+    if shift != 0 {
+        // Both ends of an item move together, and neither leaves its 32 bits.
+        let both = (shift as u64).wrapping_mul(1 << 32 | 1);
+        for pair in ends.as_chunks_mut::<ENDS_BYTES>().0 {
+            *pair = u64::from_be_bytes(*pair).wrapping_add(both).to_be_bytes();
+        }
+    }
+}
+
 /// Compares two keys eight bytes at a time. Most keys are so short that a call of `memcmp` takes longer.
 #[inline]
 pub fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
@@ -75,10 +125,13 @@ pub fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
 impl Page {
     pub fn new(level: u8, items: &[Item<'_>]) -> Page {
         if level == 0 && items.is_empty() {
-            return Page { bytes: Bytes::from_static(&[0; HEADER_BYTES]), length: 0 };
+            return Page { buffer: Buffer::Stored(Bytes::from_static(&[0; HEADER_BYTES])), length: 0 };
         }
-        let empty = Page { bytes: Bytes::copy_from_slice(&[level, 0, 0, 0, 0]), length: 0 };
-        empty.splice(0..0, items)
+        Page::of_buffer(vec![level, 0, 0, 0, 0], 0).splice(0..0, items)
+    }
+
+    fn of_buffer(bytes: Vec<u8>, length: usize) -> Page {
+        Page { buffer: Buffer::Edited(Arc::new(bytes)), length }
     }
 
     /// Checks every offset, so that no other method can read outside the page.
@@ -102,26 +155,42 @@ impl Page {
         if end != data.len() as u64 || !is_leaf && length == 0 {
             return Err(bad("the items do not fill the page"));
         }
-        Ok(Page { bytes, length })
+        Ok(Page { buffer: Buffer::Stored(bytes), length })
     }
 
-    /// Returns the page that [`Page::into_bytes`] has given these bytes.
     #[inline]
-    pub fn from_valid(bytes: Bytes) -> Page {
-        Page { length: u32_at(&bytes, 1), bytes }
+    pub fn bytes(&self) -> &[u8] {
+        match &self.buffer {
+            Buffer::Stored(bytes) => bytes,
+            Buffer::Edited(bytes) => bytes,
+        }
     }
 
-    pub fn bytes(&self) -> &Bytes {
-        &self.bytes
+    /// Returns the bytes without copying them. While they are in use, an edit copies the page.
+    pub fn shared_bytes(&self) -> Bytes {
+        match &self.buffer {
+            Buffer::Stored(bytes) => bytes.clone(),
+            Buffer::Edited(_) => Bytes::from_owner(self.clone()),
+        }
     }
 
+    /// Returns the value of the page's row.
     pub fn into_bytes(self) -> Bytes {
-        self.bytes
+        match self.buffer {
+            Buffer::Stored(bytes) => bytes,
+            Buffer::Edited(bytes) => {
+                let mut bytes = Arc::unwrap_or_clone(bytes);
+                if bytes.capacity() - bytes.len() > SPARE_MAX_BYTES {
+                    bytes.shrink_to_fit();
+                }
+                bytes.into()
+            }
+        }
     }
 
     /// The height above the leaves.
     pub fn level(&self) -> u8 {
-        self.bytes[0]
+        self.bytes()[0]
     }
 
     pub fn is_leaf(&self) -> bool {
@@ -140,24 +209,27 @@ impl Page {
     /// The offset of an item in the data.
     #[inline]
     fn start(&self, index: usize) -> usize {
-        if index == 0 { 0 } else { u32_at(&self.bytes, HEADER_BYTES + index * ENDS_BYTES - 4) }
+        if index == 0 { 0 } else { u32_at(self.bytes(), HEADER_BYTES + index * ENDS_BYTES - 4) }
     }
 
     #[inline]
     pub fn item(&self, index: usize) -> Item<'_> {
-        let (bytes, ends_at) = (&self.bytes[..], HEADER_BYTES + index * ENDS_BYTES);
+        let (bytes, ends_at) = (self.bytes(), HEADER_BYTES + index * ENDS_BYTES);
         let (data, key_end) = (&bytes[self.data_at()..], u32_at(bytes, ends_at));
         (&data[self.start(index)..key_end], &data[key_end..u32_at(bytes, ends_at + 4)])
     }
 
-    /// Like `item`, for a search that needs no value.
+    /// Returns a function that finds the key of an item, for a search that needs no values.
     #[inline(always)]
-    pub fn key(&self, index: usize) -> &[u8] {
-        let (bytes, data_at) = (&self.bytes[..], self.data_at());
-        // The key starts where the previous value ends. For item 0, that place has the header's last bytes.
-        let ends = u64_at(bytes, HEADER_BYTES + index * ENDS_BYTES - 4);
-        let start = if index == 0 { 0 } else { (ends >> 32) as usize };
-        &bytes[data_at + start..data_at + ends as u32 as usize]
+    pub fn keys<'p>(&'p self) -> impl Fn(usize) -> &'p [u8] + Copy {
+        let (header_and_ends, data) = self.bytes().split_at(self.data_at());
+        // A key starts where the previous value ends. For item 0, that place has the header's last bytes.
+        let bounds = header_and_ends[HEADER_BYTES - 4..].as_chunks::<ENDS_BYTES>().0;
+        move |index| {
+            let bounds = u64::from_be_bytes(bounds[index]);
+            let start = if index == 0 { 0 } else { (bounds >> 32) as usize };
+            &data[start..bounds as u32 as usize]
+        }
     }
 
     pub fn items(&self, range: Range<usize>) -> impl Iterator<Item = Item<'_>> {
@@ -167,8 +239,8 @@ impl Page {
     /// Returns an item's value. A small value is copied, so that it does not keep its page in memory.
     pub fn value(&self, index: usize) -> Bytes {
         let (_, value) = self.item(index);
-        if value.len() > self.bytes.len() / 2 {
-            self.bytes.slice_ref(value)
+        if value.len() > self.bytes().len() / 2 {
+            self.shared_bytes().slice_ref(value)
         } else {
             Bytes::copy_from_slice(value)
         }
@@ -181,7 +253,7 @@ impl Page {
 
     /// Returns the number of entries below each child of an inner page.
     pub fn entries_of_children(&self) -> impl Iterator<Item = u64> {
-        let (ends, data) = self.bytes[HEADER_BYTES..].split_at(self.length * ENDS_BYTES);
+        let (ends, data) = self.bytes()[HEADER_BYTES..].split_at(self.length * ENDS_BYTES);
         ends.as_chunks::<ENDS_BYTES>().0.iter().map(move |ends| u64_at(data, u32_at(ends, 0) + 8))
     }
 
@@ -193,57 +265,114 @@ impl Page {
     /// Returns the first index, starting at `low`, whose key fails the test. The keys that pass must come
     /// first.
     pub fn partition_point(&self, mut low: usize, passes: impl Fn(&[u8]) -> bool) -> usize {
-        let mut high = self.length;
+        let (mut high, key) = (self.length, self.keys());
         while low < high {
             let middle = low.midpoint(high);
-            if passes(self.key(middle)) { low = middle + 1 } else { high = middle }
+            if passes(key(middle)) { low = middle + 1 } else { high = middle }
         }
         low
     }
 
-    /// Returns a copy of an inner page with another reference to one child. No offset changes.
-    pub fn with_child(&self, index: usize, child: Child) -> Page {
-        let (mut bytes, end) = (self.bytes.to_vec(), self.data_at() + self.start(index + 1));
-        bytes[end - CHILD_BYTES..end].copy_from_slice(&child.encode());
-        Page { bytes: bytes.into(), length: self.length }
+    /// Returns the number of items and the size that the page would have after an edit.
+    pub fn extent_after(&self, edit: &PageEdit<'_>) -> (usize, usize) {
+        let PageEdit::Splice(range, new) = edit else { return (self.length, self.bytes().len()) };
+        let removed = range.len() * ENDS_BYTES + self.start(range.end) - self.start(range.start);
+        let added = new.len() * ENDS_BYTES + items_bytes(new);
+        (self.length - range.len() + new.len(), self.bytes().len() - removed + added)
+    }
+
+    pub fn apply(&mut self, edit: &PageEdit<'_>) {
+        match edit {
+            PageEdit::Splice(range, new) => {
+                if self.splice_in_place(range.clone(), new).is_none() {
+                    *self = self.splice(range.clone(), new);
+                }
+            }
+            PageEdit::SetChild(index, child) => {
+                let end = self.data_at() + self.start(index + 1);
+                if self.own_bytes().is_none() {
+                    *self = Page::of_buffer(self.bytes().to_vec(), self.length);
+                }
+                let bytes = self.own_bytes().expect("the page is a new copy");
+                bytes[end - CHILD_BYTES..end].copy_from_slice(&child.encode());
+            }
+            PageEdit::Keep => {}
+        }
+    }
+
+    /// Returns the bytes if no other clone shares them.
+    #[inline]
+    fn own_bytes(&mut self) -> Option<&mut Vec<u8>> {
+        if let Buffer::Edited(bytes) = &mut self.buffer { Arc::get_mut(bytes) } else { None }
+    }
+
+    /// Like `splice`, but changes this page. Returns `None`, and changes nothing, if its bytes are shared.
+    fn splice_in_place(&mut self, range: Range<usize>, new: &[Item<'_>]) -> Option<()> {
+        let (from, to, old_data_at) = (self.start(range.start), self.start(range.end), self.data_at());
+        let length = self.length - range.len() + new.len();
+        let bytes = self.own_bytes()?;
+        let (end, data_at) = (from + items_bytes(new), HEADER_BYTES + length * ENDS_BYTES);
+        // Two parts move: the later offsets together with the earlier data, and the later data.
+        let new_ends_at = HEADER_BYTES + range.start * ENDS_BYTES;
+        let later_ends_at = new_ends_at + new.len() * ENDS_BYTES;
+        let mut moves = [
+            (HEADER_BYTES + range.end * ENDS_BYTES..old_data_at + from, later_ends_at),
+            (old_data_at + to..bytes.len(), data_at + end),
+        ];
+        let new_bytes = data_at + end + moves[1].0.len();
+        if data_at >= old_data_at {
+            moves.reverse();
+        }
+        bytes.resize(new_bytes.max(bytes.len()), 0);
+        for (part, target) in moves {
+            if part.start != target {
+                bytes.copy_within(part, target);
+            }
+        }
+        bytes.truncate(new_bytes);
+        bytes[1..HEADER_BYTES].copy_from_slice(&(length as u32).to_be_bytes());
+        let (ends, data) = bytes[new_ends_at..].split_at_mut(data_at - new_ends_at);
+        let (new_ends, later_ends) = ends.split_at_mut(later_ends_at - new_ends_at);
+        shift_ends(later_ends, end.wrapping_sub(to));
+        let mut start = from;
+        for ((key, value), ends) in new.iter().zip(new_ends.as_chunks_mut::<ENDS_BYTES>().0) {
+            let (key_end, value_end) = (start + key.len(), start + key.len() + value.len());
+            data[start..key_end].copy_from_slice(key);
+            data[key_end..value_end].copy_from_slice(value);
+            (*ends, start) = (((key_end as u64) << 32 | value_end as u64).to_be_bytes(), value_end);
+        }
+        self.length = length;
+        Some(())
     }
 
     /// Returns a copy in which `new` replaces a range of items.
     pub fn splice(&self, range: Range<usize>, new: &[Item<'_>]) -> Page {
-        let (bytes, from, to) = (&self.bytes[..], self.start(range.start), self.start(range.end));
+        let (bytes, from, to) = (self.bytes(), self.start(range.start), self.start(range.end));
         let (data, length) = (&bytes[self.data_at()..], self.length - range.len() + new.len());
-        let new_bytes: usize = new.iter().map(|(key, value)| key.len() + value.len()).sum();
-        let mut out =
-            Vec::with_capacity(HEADER_BYTES + length * ENDS_BYTES + data.len() - (to - from) + new_bytes);
-        out.put_u8(self.level());
-        out.put_u32(length as u32);
-        out.extend_from_slice(&bytes[HEADER_BYTES..HEADER_BYTES + range.start * ENDS_BYTES]);
+        let data_bytes = data.len() - (to - from) + items_bytes(new);
+        let mut out = Vec::with_capacity(HEADER_BYTES + length * ENDS_BYTES + data_bytes);
+        out.extend_from_slice(&bytes[..HEADER_BYTES + range.start * ENDS_BYTES]);
+        out[1..HEADER_BYTES].copy_from_slice(&(length as u32).to_be_bytes());
         let mut end = from;
         for (key, value) in new {
-            out.put_u32((end + key.len()) as u32);
-            end += key.len() + value.len();
-            out.put_u32(end as u32);
+            let key_end = end + key.len();
+            end = key_end + value.len();
+            out.extend_from_slice(&((key_end as u64) << 32 | end as u64).to_be_bytes());
         }
-        let later_ends_at = out.len();
-        out.extend_from_slice(&bytes[HEADER_BYTES + range.end * ENDS_BYTES..self.data_at()]);
-        if end != to {
-            let shift = end.wrapping_sub(to) as u32;
-            for later_end in out[later_ends_at..].as_chunks_mut().0 {
-                *later_end = u32::from_be_bytes(*later_end).wrapping_add(shift).to_be_bytes();
-            }
-        }
-        out.extend_from_slice(&data[..from]);
+        let later_ends = out.len()..HEADER_BYTES + length * ENDS_BYTES;
+        out.extend_from_slice(&bytes[HEADER_BYTES + range.end * ENDS_BYTES..self.data_at() + from]);
+        shift_ends(&mut out[later_ends], end.wrapping_sub(to));
         for (key, value) in new {
             out.extend_from_slice(key);
             out.extend_from_slice(value);
         }
         out.extend_from_slice(&data[to..]);
-        Page { bytes: out.into(), length }
+        Page::of_buffer(out, length)
     }
 
     /// Returns the index that divides the bytes most evenly and leaves at least `least` items on each side.
     pub fn middle(&self, least: usize) -> Option<usize> {
-        let half = (self.bytes.len() - HEADER_BYTES) / 2;
+        let half = (self.bytes().len() - HEADER_BYTES) / 2;
         let candidates = least..=self.length.checked_sub(least)?;
         candidates.min_by_key(|index| (self.start(*index) + index * ENDS_BYTES).abs_diff(half))
     }
@@ -276,8 +405,32 @@ mod tests {
             let old = old.encode();
             let page = Page::new(1, &Vec::from_iter(keys.iter().map(|key| (&key[..], &old[..]))));
             for (index, key) in keys.iter().enumerate() {
-                prop_assert_eq!(page.key(index), &key[..]);
-                prop_assert_eq!(page.with_child(index, new), page.splice(index..index + 1, &[(key, &new.encode())]));
+                prop_assert_eq!(page.keys()(index), &key[..]);
+                let mut edited = page.clone();
+                edited.apply(&PageEdit::SetChild(index, new));
+                prop_assert_eq!(edited, page.splice(index..index + 1, &[(key, &new.encode())]));
+            }
+        }
+
+        #[test]
+        fn a_splice_gives_the_same_page_in_place_and_in_a_copy(
+            old in proptest::collection::vec((keys(), keys()), 1..9),
+            new in proptest::collection::vec((keys(), keys()), 0..4),
+            (start, count) in (0..9_usize, 0..4_usize),
+        ) {
+            let [old, new] = [&old, &new].map(|all| Vec::from_iter(all.iter().map(|(key, value)| (&key[..], &value[..]))));
+            let range = start.min(old.len())..(start + count).min(old.len());
+            let mut want = old.clone();
+            want.splice(range.clone(), new.clone());
+            let (mut alone, shared, edit) = (Page::new(0, &old), Page::new(0, &old), PageEdit::Splice(range.clone(), &new));
+            let (mut copy, extent) = (shared.clone(), shared.extent_after(&edit));
+            prop_assert!(alone.splice_in_place(range, &new).is_some());
+            copy.apply(&edit);
+            prop_assert_eq!(Vec::from_iter(shared.items(0..shared.length())), old);
+            for page in [alone, copy] {
+                prop_assert_eq!((page.length(), page.bytes().len()), extent);
+                let page = Page::decode(page.into_bytes()).unwrap();
+                prop_assert_eq!(&Vec::from_iter(page.items(0..page.length())), &want);
             }
         }
 

@@ -73,7 +73,7 @@ pub struct Pages {
 
 impl Pages {
     fn new(key_row: &KeyRow, head: &Head) -> Pages {
-        let mut prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
+        let mut prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation).to_vec();
         prefix.push(marks::PAGE);
         Pages { prefix }
     }
@@ -229,7 +229,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         {
             let head = head_of(header.version, value.len() as u64);
             self.write_string_pages(&key_row, &head, value);
-            return self.put_head(key_row, header, &head);
+            return self.put_head(key_row, header, head);
         }
         self.rewrite_header(key_row, header, value);
     }
@@ -279,7 +279,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             StringDraft::Row(value) => {
                 self.put(key_row, &header, encode_record(&header, [&value, &[]]), value.len())
             }
-            StringDraft::Paged(_, head) => self.put_head(key_row, &header, &head),
+            StringDraft::Paged(_, head) => self.put_head(key_row, &header, head),
         }
         header.version
     }

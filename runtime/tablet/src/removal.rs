@@ -148,7 +148,7 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
     }
     // Expiring a hash's fields may have added an expiry row for its next field.
     let mut changed = context.changes.rows_from(&[KIND_EXPIRY]).take_while(|(row, _)| row[0] == KIND_EXPIRY);
-    let added = changed.find(|(_, value)| value.is_some());
+    let added = changed.find(|(_, content)| content.value().is_some());
     let added_ms = added.map(|(row, _)| split_expiry_row(row)).transpose()?.map(|(at_ms, _)| at_ms);
     context.tablet.expiry_not_before_ms = next_ms.into_iter().chain(added_ms).min();
     Ok(())

@@ -143,10 +143,10 @@ pub fn data_row(key: &Key) -> Vec<u8> {
 }
 
 /// Like [`data_row`], but reuses a buffer.
-pub fn set_data_row(key: &Key, row: &mut Vec<u8>) {
+pub fn set_data_row(namespace: &Namespace, key: &[u8], row: &mut Vec<u8>) {
     row.clear();
-    row.reserve(data_prefix_bytes(&key.namespace) + key.bytes.len());
-    put_data_row(slot_of(&key.namespace, &key.bytes), &key.namespace, &key.bytes, row);
+    row.reserve(data_prefix_bytes(namespace) + key.len());
+    put_data_row(slot_of(namespace, key), namespace, key, row);
 }
 
 /// Returns the size of a data row's key without the client's key.
@@ -205,6 +205,17 @@ impl RecordHeader {
     pub fn of(record: &Record) -> RecordHeader {
         let Record { flags, version, expires_at_ms, modified_at_ms, recache, .. } = *record;
         RecordHeader { flags, version, expires_at_ms, modified_at_ms, recache }
+    }
+
+    /// Returns the header as a reader would decode it.
+    pub(crate) fn as_stored(&self) -> RecordHeader {
+        let (modified_at_ms, recache) = Recache::split(self.recache.with_time(self.modified_at_ms));
+        RecordHeader {
+            expires_at_ms: self.expires_at_ms.filter(|at| *at != 0),
+            modified_at_ms,
+            recache,
+            ..*self
+        }
     }
 
     /// Appends the header without the format byte, which the caller writes first.

@@ -52,14 +52,20 @@ pub const CLOCK_STEP_MAX_MS: u64 = 1000;
 pub const KEPT_VALUE_MAX_BYTES: usize = 1024;
 /// Once the large replies that a sender has yet to receive exceed this size, its further writes wait.
 pub const LARGE_REPLIES_MAX_BYTES: usize = 256 * 1024 * 1024;
+/// The size of an encoded outcome without its value.
+const OUTCOME_TYPICAL_BYTES: usize = 10;
 /// The first byte of a place. It follows the tags of outcomes.
 const PLACE_TAG: u8 = 4;
 
 /// A reply that a session keeps.
 #[derive(Debug, Clone)]
 enum Kept {
-    Here(Outcome),
-    InRow { slot: SlotId, bytes: u32 },
+    /// The encoded outcome, which the session's row repeats for every batch.
+    Here(Bytes),
+    InRow {
+        slot: SlotId,
+        bytes: u32,
+    },
 }
 
 #[derive(Debug, Clone, Default)]
@@ -203,7 +209,9 @@ impl Sessions {
         }
         let row = match session.find(item.sequence) {
             None => return Ok(Verdict::Apply),
-            Some(Kept::Here(outcome)) => return Ok(Verdict::Answer(outcome.clone())),
+            Some(Kept::Here(outcome)) => {
+                return Ok(Verdict::Answer(decode_outcome(&mut Reader::new(outcome, "session row"))?));
+            }
             Some(Kept::InRow { slot, .. }) => reply_row(*slot, item.session, item.sequence),
         };
         // After a split, the row may be a sibling's if a faulty sender repeats a number with another key.
@@ -235,10 +243,9 @@ impl Sessions {
         let Some(session) = self.by_id.get_mut(&item.session) else { return };
         let kept = match (may_add_row && is_large(outcome)).then(|| slot_of_item(item)).flatten() {
             Some(slot) => {
-                let mut out = BytesMut::new();
-                encode_outcome(outcome, &mut out);
-                let bytes = out.len() as u32;
-                self.replies.insert(reply_row(slot, item.session, item.sequence), Some(out.freeze()));
+                let reply = encoded(outcome);
+                let bytes = reply.len() as u32;
+                self.replies.insert(reply_row(slot, item.session, item.sequence), Some(reply));
                 Kept::InRow { slot, bytes }
             }
             None => Kept::Here(outcome_to_store(outcome)),
@@ -354,16 +361,17 @@ impl Session {
     }
 }
 
-/// Returns the outcome for the row of a session. A large reply becomes `Unknown`.
-fn outcome_to_store(outcome: &Outcome) -> Outcome {
-    match outcome {
-        Outcome::Reply(Reply::Record(record)) if record.value.len() > KEPT_VALUE_MAX_BYTES => {
-            Outcome::Unknown
-        }
-        Outcome::Reply(Reply::Value(value)) if value.size_bytes() > KEPT_VALUE_MAX_BYTES => Outcome::Unknown,
-        Outcome::Reply(reply) => Outcome::Reply(detached(reply)),
-        other => other.clone(),
-    }
+/// Encodes the outcome for the row of a session. A large reply becomes `Unknown`.
+fn outcome_to_store(outcome: &Outcome) -> Bytes {
+    encoded(if is_large(outcome) { &Outcome::Unknown } else { outcome })
+}
+
+fn encoded(outcome: &Outcome) -> Bytes {
+    let value_bytes = if let Outcome::Reply(reply) = outcome { reply.value_bytes() } else { 0 };
+    let mut out = BytesMut::with_capacity(OUTCOME_TYPICAL_BYTES + value_bytes);
+    encode_outcome(outcome, &mut out);
+    // The estimate is far too high for many small elements, and the store counts only a row's length.
+    Vec::from(out).into_boxed_slice().into()
 }
 
 /// Copies a reply, so that it does not keep a larger buffer alive.
@@ -378,7 +386,9 @@ fn detached(reply: &Reply) -> Reply {
 }
 
 fn encode_session(session: &Session) -> Bytes {
-    let mut out = BytesMut::with_capacity(21 + 20 * session.answers.len());
+    let bytes_of = |kept: &Kept| if let Kept::Here(outcome) = kept { outcome.len() } else { 1 + 2 + 4 };
+    let answers_bytes: usize = session.answers.iter().map(|(_, kept)| 8 + bytes_of(kept)).sum();
+    let mut out = BytesMut::with_capacity(1 + 8 + 8 + 4 + answers_bytes);
     out.put_u8(FORMAT);
     out.put_u64(session.last_used_ms);
     out.put_u64(session.answered_below);
@@ -386,7 +396,7 @@ fn encode_session(session: &Session) -> Bytes {
     for (sequence, kept) in &session.answers {
         out.put_u64(*sequence);
         match kept {
-            Kept::Here(outcome) => encode_outcome(outcome, &mut out),
+            Kept::Here(outcome) => out.put_slice(outcome),
             Kept::InRow { slot, bytes } => {
                 out.put_u8(PLACE_TAG);
                 out.put_u16(slot.0);

@@ -8,8 +8,8 @@ use dkc_kv::{Key, Record};
 use crate::budget::Meter;
 use crate::cursors::Cursors;
 use crate::head::Head;
-use crate::overlay::Overlay;
-use crate::rows::{borrow_string, data_row, decode_record};
+use crate::overlay::{Content, DecodedHead, Overlay};
+use crate::rows::{RecordHeader, borrow_string, data_row, decode_record};
 use crate::stop::ActResult;
 use crate::{Rows, Tablet};
 
@@ -81,16 +81,20 @@ impl KeyRow {
 impl<R: Rows> View<'_, R> {
     pub fn row(&self, row: &[u8]) -> Result<Option<Bytes>, R::Error> {
         match self.changes.get(row) {
-            Some(changed) => Ok(changed.clone()),
+            Some(changed) => Ok(changed.shared_value()),
             None => self.rows.get(row),
         }
     }
 
     pub fn find_row(&self, key: &Key) -> Result<KeyRow, R::Error> {
         let row = data_row(key);
-        let key = key.clone();
-        let Some(value) = self.row(&row)? else { return Ok(KeyRow { key, row, present: None }) };
-        Ok(KeyRow { present: Some(self.decode_existing(&key, &value)?), key, row })
+        let decode = |value: Option<Bytes>| value.map(|value| self.decode_existing(key, &value)).transpose();
+        let present = match self.changes.get(&row) {
+            Some(Content::Head(decoded)) => Some(self.existing_head(key, decoded)),
+            Some(changed) => decode(changed.shared_value())?,
+            None => decode(self.rows.get(&row)?)?,
+        };
+        Ok(KeyRow { key: key.clone(), row, present })
     }
 
     /// Like `find_row`, but the record's value is always empty. This is cheaper for a write that replaces or
@@ -107,8 +111,8 @@ impl<R: Rows> View<'_, R> {
             None => undecoded = Some(Bytes::copy_from_slice(bytes)),
         };
         match self.changes.get(&key_row.row) {
-            Some(Some(changed)) => visit(changed),
-            Some(None) => {}
+            Some(Content::Head(decoded)) => key_row.present = Some(self.existing_head(key, decoded)),
+            Some(changed) => changed.value().into_iter().for_each(visit),
             None => self.rows.visit_row(&key_row.row, &mut visit)?,
         }
         if let Some(value) = undecoded {
@@ -126,6 +130,13 @@ impl<R: Rows> View<'_, R> {
         }
         let string_bytes = record.value.len();
         Ok(self.existing_record(key, record, string_bytes, head))
+    }
+
+    #[inline]
+    fn existing_head(&self, key: &Key, decoded: &DecodedHead) -> ExistingRecord {
+        let RecordHeader { flags, version, expires_at_ms, modified_at_ms, recache } = decoded.header;
+        let record = Record { value: Bytes::new(), flags, version, expires_at_ms, modified_at_ms, recache };
+        self.existing_record(key, record, 0, Some(decoded.head.clone()))
     }
 
     #[inline]
@@ -172,21 +183,20 @@ impl<R: Rows> View<'_, R> {
         let mut continues = true;
         self.rows.scan_range(&from, &crate::rows::prefix_end(prefix), &mut |row, value| {
             while let Some((changed, new)) = changes.next_if(|(changed, _)| changed.as_slice() < row) {
-                if new.as_ref().is_some_and(|new| !visit(&changed[prefix.len()..], new)) {
+                if new.value().is_some_and(|new| !visit(&changed[prefix.len()..], new)) {
                     continues = false;
                     return false;
                 }
             }
             continues = match changes.next_if(|(changed, _)| changed.as_slice() == row) {
-                Some((_, Some(new))) => visit(&row[prefix.len()..], new),
-                Some((_, None)) => true,
+                Some((_, new)) => new.value().is_none_or(|new| visit(&row[prefix.len()..], new)),
                 None => visit(&row[prefix.len()..], value),
             };
             continues
         })?;
         while continues {
             let Some((changed, new)) = changes.next() else { break };
-            continues = new.as_ref().is_none_or(|new| visit(&changed[prefix.len()..], new));
+            continues = new.value().is_none_or(|new| visit(&changed[prefix.len()..], new));
         }
         Ok(())
     }

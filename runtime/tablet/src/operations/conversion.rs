@@ -96,7 +96,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 _ => self.set_entry(&mut open, &key, Some(&value))?,
             }
         }
-        self.put_head(open.key_row, &header, &open.head);
+        self.put_head(open.key_row, &header, open.head);
         Ok(is_done)
     }
 

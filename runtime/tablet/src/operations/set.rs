@@ -189,7 +189,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if from == to {
             return Ok(Value::flag(self.view().element(&source, member)?.is_some()));
         }
-        if self.remove_element(&mut source, member)?.is_none() {
+        if !self.remove_element(&mut source, member)? {
             return Ok(Value::Integer(0));
         }
         self.close(source);

@@ -1,6 +1,5 @@
-//! Compares the overlay with the design of release 0.4.0, which has one map for the finished commands and one
-//! for the running command. Both must give the same rows and sizes, because the sizes decide whether a
-//! command fails (R1).
+//! Compares the overlay with a model that has one map for the finished commands and one for the running
+//! command. Both must give the same rows and sizes, because the sizes decide whether a command fails (R1).
 
 use proptest::prelude::*;
 
@@ -14,7 +13,18 @@ fn writes() -> impl Strategy<Value = Writes> {
 }
 
 fn size_bytes(rows: &Changes) -> usize {
-    rows.iter().map(|(row, value)| ROW_COST_BYTES + row.len() + value_bytes(value)).sum()
+    rows.iter().map(|(row, value)| ROW_COST_BYTES + row.len() + value.as_ref().map_or(0, Bytes::len)).sum()
+}
+
+fn rows_from(overlay: &Overlay, from: &[u8]) -> Changes {
+    let rows =
+        Vec::from_iter(overlay.rows_from(from).map(|(row, content)| (row.clone(), content.shared_value())));
+    assert!(rows.is_sorted_by(|left, right| left.0 < right.0));
+    rows.into_iter().collect()
+}
+
+fn page_in(overlay: &Overlay, row: &[u8]) -> Page {
+    if let Some(Content::Page(page)) = overlay.get(row) { page.clone() } else { Page::new(0, &[]) }
 }
 
 proptest! {
@@ -35,9 +45,9 @@ proptest! {
                 overlay.insert(row, value);
                 prop_assert_eq!(overlay.pending_bytes(), size_bytes(&pending));
                 prop_assert_eq!(overlay.committed_bytes(), size_bytes(&committed));
-                prop_assert!(!scans || overlay.rows_from(&[from]).eq(changed.range(vec![from]..)));
+                prop_assert!(!scans || rows_from(&overlay, &[from]).iter().eq(changed.range(vec![from]..)));
             }
-            prop_assert!((0..40).all(|row| overlay.get(&[row]) == changed.get(&vec![row])));
+            prop_assert!((0..40).all(|row| overlay.get(&[row]).map(Content::shared_value).as_ref() == changed.get(&vec![row])));
             if is_kept {
                 overlay.commit();
                 committed = changed;
@@ -45,19 +55,46 @@ proptest! {
                 overlay.roll_back();
             }
         }
-        prop_assert!(overlay.rows_from(&[]).eq(&committed));
+        prop_assert_eq!(&rows_from(&overlay, &[]), &committed);
         prop_assert_eq!(overlay.committed_bytes(), size_bytes(&committed));
         prop_assert_eq!(overlay.into_changes(), committed);
+    }
+
+    #[test]
+    fn an_edited_page_counts_and_rolls_back_like_its_bytes(
+        commands in proptest::collection::vec((proptest::collection::vec((0..3_u8, 0..9_usize), 0..9), 0..3), 0..9),
+    ) {
+        let (mut edited, mut written) = (Overlay::default(), Overlay::default());
+        for (edits, ending) in commands {
+            // With ending 0, the edits belong to no command.
+            [&mut edited, &mut written].into_iter().filter(|_| ending > 0).for_each(Overlay::begin);
+            for (row, length) in edits {
+                let (page, item) = (page_in(&edited, &[row]), [(&[row][..], &[7; 9][..length])]);
+                let range = 0..page.length().min(length % 2);
+                written.insert(vec![row], Some(page.splice(range.clone(), &item).into_bytes()));
+                edited.edit_page(&[row], page, &PageEdit::Splice(range, &item));
+                let [ours, theirs] = [&edited, &written].map(|it| (it.pending_bytes(), it.committed_bytes(), it.writes()));
+                prop_assert_eq!(ours, theirs);
+            }
+            [&mut edited, &mut written].into_iter().for_each(if ending == 1 { Overlay::roll_back } else { Overlay::commit });
+            prop_assert_eq!(rows_from(&edited, &[]), rows_from(&written, &[]));
+        }
+        prop_assert_eq!(edited.into_changes(), written.into_changes());
     }
 }
 
 #[test]
-fn only_a_row_that_was_written_as_a_page_is_read_without_validation() {
-    let (mut overlay, page) = (Overlay::default(), Page::new(0, &[(b"key", b"value")]));
-    overlay.insert(b"row".to_vec(), Some("no page".into()));
+fn a_command_copies_a_page_only_at_its_first_edit() {
+    let mut overlay = Overlay::default();
+    overlay.edit_page(b"row", Page::new(0, &[(b"key", b"0")]), &PageEdit::Keep);
+    let address = |overlay: &Overlay| page_in(overlay, b"row").bytes().as_ptr();
+    let before = address(&overlay);
     overlay.begin();
-    overlay.insert_page(b"row", Some(page.clone()));
-    assert_eq!(overlay.page(b"row").map(Result::unwrap), Some(Some(page)));
+    let [first, second] = [b"1", b"2"].map(|value| {
+        overlay.edit_page(b"row", page_in(&overlay, b"row"), &PageEdit::Splice(0..1, &[(b"key", value)]));
+        address(&overlay)
+    });
+    assert!(first != before && second == first);
     overlay.roll_back();
-    assert!(matches!(overlay.page(b"row"), Some(Err(_))));
+    assert_eq!(page_in(&overlay, b"row").item(0).1, b"0");
 }

@@ -27,6 +27,7 @@ use bytes::Bytes;
 use dkc_kv::codec::BadBytes;
 
 use crate::page::{Item, Page, compare_keys};
+pub use edit::PageStore;
 
 /// This bit is set in the first byte of a cut separator. The first byte of a key, its mark, never has it.
 const CUT: u8 = 0x80;
@@ -59,10 +60,14 @@ impl Target<'_> {
     ) -> Result<usize, E> {
         Ok(match self {
             Target::Key(key) => {
-                let (mut low, mut high) = (1, page.length());
+                let (mut low, mut high, separators) = (1, page.length(), page.keys());
                 while low < high {
                     let middle = low.midpoint(high);
-                    if is_in_or_after(read, page, middle, key)? { low = middle + 1 } else { high = middle }
+                    let is_in_or_after = match separators(middle) {
+                        [mark, ..] if mark & CUT != 0 => is_in_or_after_cut(read, page, middle, key)?,
+                        separator => compare_keys(separator, key).is_le(),
+                    };
+                    if is_in_or_after { low = middle + 1 } else { high = middle }
                 }
                 low - 1
             }
@@ -89,7 +94,7 @@ impl Target<'_> {
         match self {
             Target::Key(key) => {
                 let index = leaf.partition_point(0, |other| compare_keys(other, key).is_lt());
-                (index, index < leaf.length() && leaf.key(index) == key)
+                (index, index < leaf.length() && leaf.keys()(index) == key)
             }
             Target::Rank(rank) => {
                 let index = rank.saturating_sub(base).min(leaf.length() as u64) as usize;
@@ -99,13 +104,30 @@ impl Target<'_> {
     }
 }
 
-/// The path from the root to a position in a leaf.
-struct Path {
+/// The path from the root to a position in a leaf. It is valid until the tree is edited.
+pub struct Cursor {
     /// The pages above the leaf, each with the index of the child that was followed.
     parents: Vec<(Page, usize)>,
     leaf: Page,
     index: usize,
     is_found: bool,
+}
+
+impl Cursor {
+    /// Returns the value of the entry at this position, if there is one.
+    pub fn value(&self) -> Option<&[u8]> {
+        self.is_found.then(|| self.leaf.item(self.index).1)
+    }
+
+    /// Like `value`, for a caller that keeps it beyond an edit.
+    pub fn owned_value(&self) -> Option<Bytes> {
+        self.is_found.then(|| self.leaf.value(self.index))
+    }
+
+    /// Returns the position just before this entry, at which a list inserts an element.
+    pub fn before(self) -> Cursor {
+        Cursor { is_found: false, ..self }
+    }
 }
 
 fn read_child<E: From<BadBytes>>(read: ReadPage<'_, E>, parent: &Page, index: usize) -> Result<Page, E> {
@@ -114,23 +136,7 @@ fn read_child<E: From<BadBytes>>(read: ReadPage<'_, E>, parent: &Page, index: us
     if page.level() == parent.level() - 1 { Ok(page) } else { Err(bad("its level is wrong").into()) }
 }
 
-/// Returns whether a key belongs to this child of an inner page, or to a later one.
-#[inline]
-fn is_in_or_after<E: From<BadBytes>>(
-    read: ReadPage<'_, E>,
-    page: &Page,
-    index: usize,
-    key: &[u8],
-) -> Result<bool, E> {
-    let separator = page.key(index);
-    if separator.first().is_some_and(|mark| mark & CUT != 0) {
-        is_in_or_after_cut(read, page, index, key)
-    } else {
-        Ok(compare_keys(separator, key).is_le())
-    }
-}
-
-/// Like `is_in_or_after`, for a child whose separator is cut.
+/// Returns whether a key belongs to this child of an inner page or to a later one, if its separator is cut.
 #[cold]
 fn is_in_or_after_cut<E: From<BadBytes>>(
     read: ReadPage<'_, E>,
@@ -138,7 +144,7 @@ fn is_in_or_after_cut<E: From<BadBytes>>(
     index: usize,
     key: &[u8],
 ) -> Result<bool, E> {
-    let mut start = page.key(index).to_vec();
+    let mut start = page.keys()(index).to_vec();
     start[0] &= !CUT;
     if !key.starts_with(&start) {
         return Ok(start[..] < *key);
@@ -162,7 +168,8 @@ impl Tree {
         self.root.entries_before(self.root.length())
     }
 
-    fn path<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, target: Target<'_>) -> Result<Path, E> {
+    /// Returns the position at which the target is or would be.
+    pub fn seek<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, target: Target<'_>) -> Result<Cursor, E> {
         let (mut parents, mut page, mut base) = (Vec::new(), self.root.clone(), 0);
         while !page.is_leaf() {
             let index = target.child_in(read, &page, base)?;
@@ -171,7 +178,7 @@ impl Tree {
             parents.push((std::mem::replace(&mut page, child), index));
         }
         let (index, is_found) = target.index_in(&page, base);
-        Ok(Path { parents, leaf: page, index, is_found })
+        Ok(Cursor { parents, leaf: page, index, is_found })
     }
 
     pub fn get<E: From<BadBytes>>(
@@ -191,7 +198,7 @@ impl Tree {
 
     /// Returns the number of entries with a smaller key.
     pub fn rank<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, key: &[u8]) -> Result<u64, E> {
-        let Path { parents, index, .. } = self.path(read, Target::Key(key))?;
+        let Cursor { parents, index, .. } = self.seek(read, Target::Key(key))?;
         Ok(parents.iter().map(|(page, child)| page.entries_before(*child)).sum::<u64>() + index as u64)
     }
 

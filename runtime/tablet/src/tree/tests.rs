@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::edit::{CUT_SEPARATOR_BYTES, PAGE_MAX_BYTES, SINGLE_ROW_MAX_BYTES, TreeChanges};
+use super::edit::{CUT_SEPARATOR_BYTES, PAGE_MAX_BYTES, SINGLE_ROW_MAX_BYTES};
 use super::*;
+use crate::page::PageEdit;
 
 type Read<'a> = ReadPage<'a, BadBytes>;
 type Entries = Vec<(Vec<u8>, Vec<u8>)>;
@@ -16,31 +17,56 @@ struct Stored {
     tree: Tree,
     pages: BTreeMap<u64, Bytes>,
     reads: Cell<u64>,
+    written_bytes: usize,
+}
+
+impl PageStore for Stored {
+    type Error = BadBytes;
+
+    fn read(&self, number: u64) -> Result<Option<Page>, BadBytes> {
+        self.pages.get(&number).cloned().map(Page::decode).transpose()
+    }
+
+    fn write(&mut self, number: u64, mut page: Page, edit: &PageEdit<'_>) {
+        assert!(matches!(edit, PageEdit::Keep) || self.read(number) == Ok(Some(page.clone())));
+        page.apply(edit);
+        self.written_bytes += page.bytes().len();
+        self.pages.insert(number, page.into_bytes());
+    }
+
+    fn remove(&mut self, number: u64) {
+        self.pages.remove(&number);
+    }
 }
 
 impl Stored {
     fn inspect<T>(&self, inspect: impl FnOnce(&Tree, Read<'_>) -> Result<T, BadBytes>) -> T {
         let read = |number| {
             self.reads.set(self.reads.get() + 1);
-            self.pages.get(&number).cloned().map(Page::decode).transpose()
+            self.read(number)
         };
         inspect(&self.tree, &read).unwrap()
     }
 
-    fn edit(
-        &mut self,
-        edit: impl FnOnce(&mut Tree, Read<'_>) -> Result<TreeChanges, BadBytes>,
-    ) -> Option<Vec<u8>> {
-        let TreeChanges { old, pages } =
-            edit(&mut self.tree, &|number| self.pages.get(&number).cloned().map(Page::decode).transpose())
-                .unwrap();
-        for (number, page) in pages {
-            match page {
-                Some(page) => self.pages.insert(number, page.bytes().clone()),
-                None => self.pages.remove(&number),
-            };
+    /// Puts or removes the entry at a cursor, and returns its previous value.
+    fn edit(&mut self, cursor: Cursor, item: Option<Item<'_>>, is_apart: bool) -> Option<Vec<u8>> {
+        let (old, mut tree) = (cursor.value().map(Vec::from), std::mem::take(&mut self.tree));
+        match item {
+            Some(item) if is_apart => tree.put_apart(self, cursor, item),
+            Some(item) => tree.put(self, cursor, item),
+            None => tree.remove(self, cursor),
         }
-        old.map(Vec::from)
+        .unwrap();
+        self.tree = tree;
+        old
+    }
+
+    fn seek(&self, target: Target<'_>) -> Cursor {
+        self.tree.seek(&|number| self.read(number), target).unwrap()
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>, is_apart: bool) -> Option<Vec<u8>> {
+        self.edit(self.seek(Target::Key(key)), value.map(|value| (key, value)), is_apart)
     }
 
     fn entries_from(&self, from: Target<'_>) -> Entries {
@@ -111,11 +137,8 @@ proptest! {
             for (step, (number, size)) in steps.into_iter().enumerate() {
                 let key = key_of(number);
                 let (old, want) = match size.map(|size| vec![step as u8; size]) {
-                    Some(value) => (
-                        stored.edit(|tree, read| if is_apart { tree.put_apart(read, &key, &value) } else { tree.put(read, Target::Key(&key), &value) }),
-                        model.insert(key.clone(), value),
-                    ),
-                    None => (stored.edit(|tree, read| tree.remove(read, Target::Key(&key))), model.remove(&key)),
+                    Some(value) => (stored.set(&key, Some(&value), is_apart), model.insert(key.clone(), value)),
+                    None => (stored.set(&key, None, is_apart), model.remove(&key)),
                 };
                 prop_assert_eq!(old, want);
                 let found = stored.inspect(|tree, read| tree.get(read, Target::Key(&key)));
@@ -143,13 +166,12 @@ proptest! {
             let (index, value) = (place % (model.len() + 1), vec![step as u8; size]);
             let target = Target::Rank(index as u64);
             if action == 0 && index < model.len() {
-                prop_assert_eq!(stored.edit(|tree, read| tree.remove(read, target)), Some(model.remove(index).1));
+                prop_assert_eq!(stored.edit(stored.seek(target), None, is_apart), Some(model.remove(index).1));
             } else if action == 1 && index < model.len() {
-                let old = stored.edit(|tree, read| tree.put(read, target, &value));
+                let old = stored.edit(stored.seek(target), Some((&[], &value)), is_apart);
                 prop_assert_eq!(old, Some(std::mem::replace(&mut model[index].1, value)));
             } else {
-                let insert = if is_apart { Tree::insert_apart } else { Tree::insert };
-                prop_assert_eq!(stored.edit(|tree, read| insert(tree, read, index as u64, &value)), None);
+                prop_assert_eq!(stored.edit(stored.seek(target).before(), Some((&[], &value)), is_apart), None);
                 model.insert(index, (Vec::new(), value));
             }
             if step % 64 == 0 {
@@ -165,13 +187,13 @@ proptest! {
 fn a_lookup_reads_few_pages_and_a_tree_that_shrinks_becomes_one_row_again() {
     let (mut stored, count) = (Stored::default(), 30_000_u32);
     for number in 0..count {
-        stored.edit(|tree, read| tree.put(read, Target::Key(&number.to_be_bytes()), b"value"));
+        stored.set(&number.to_be_bytes(), Some(b"value"), false);
         assert!(number as usize > SINGLE_ROW_MAX_BYTES / 18 || stored.pages.is_empty());
     }
     assert_eq!(stored.inspect(|tree, read| tree.rank(read, &12_345_u32.to_be_bytes())), 12_345);
     assert_eq!(stored.reads.get(), 2);
     for number in (0..count).filter(|number| number % 2000 != 0) {
-        stored.edit(|tree, read| tree.remove(read, Target::Key(&number.to_be_bytes())));
+        stored.set(&number.to_be_bytes(), None, false);
     }
     assert_eq!((stored.tree.length(), stored.pages.len()), (15, 0));
 }
@@ -181,14 +203,10 @@ fn long_keys_with_a_common_prefix_are_written_once_and_stay_out_of_inner_pages()
     let (mut stored, length) = (Stored::default(), 100_000);
     let key_of = |number: u32| [vec![b'k'; length], number.to_be_bytes().to_vec()].concat();
     for number in (0..200).map(|step| step * 77 % 200) {
-        stored.edit(|tree, read| {
-            let edited = tree.put_apart(read, &key_of(number), b"")?;
-            let written: usize =
-                edited.pages.iter().flat_map(|(_, page)| page).map(|it| it.bytes().len()).sum();
-            // The second key also moves the first one out of the root.
-            assert!(written < length + 10 * PAGE_MAX_BYTES || tree.length() == 2, "{written}");
-            Ok(edited)
-        });
+        stored.set(&key_of(number), Some(b""), true);
+        let written = std::mem::take(&mut stored.written_bytes);
+        // The second key also moves the first one out of the root.
+        assert!(written < length + 10 * PAGE_MAX_BYTES || stored.tree.length() == 2, "{written}");
     }
     assert!(stored.tree.root.bytes().len() <= PAGE_MAX_BYTES);
     stored.check(&(0..200).map(|number| (key_of(number), Vec::new())).collect());

@@ -15,8 +15,9 @@ use crate::apply::ApplyContext;
 use crate::head::{CollectionKind, Head, PREFIX_BYTES, element_prefix, marks, slot_of_row};
 use crate::migrate::OldRule;
 use crate::operations::ActResult;
-use crate::page::Page;
-use crate::tree::{Target, Tree};
+use crate::overlay::{Content, Overlay};
+use crate::page::{Item, Page, PageEdit};
+use crate::tree::{Cursor, PageStore, Target, Tree};
 use crate::view::{KeyRow, View};
 
 /// A callback that receives a name and a value, and returns whether to continue.
@@ -27,7 +28,68 @@ pub struct OpenCollection {
     pub key_row: KeyRow,
     pub head: Head,
     /// The common prefix of the collection's element rows.
-    pub(crate) prefix: Vec<u8>,
+    pub(crate) prefix: Prefix,
+}
+
+pub type Prefix = [u8; PREFIX_BYTES];
+
+/// The place of one entry, from which a command reads it and then writes it without a second search. It is
+/// valid until the collection is changed.
+pub struct EntryCursor<'k> {
+    key: &'k [u8],
+    place: Place,
+}
+
+enum Place {
+    InTree(Cursor),
+    /// The entry has a row of its own, with this value.
+    InRow(Option<Bytes>),
+}
+
+impl EntryCursor<'_> {
+    pub fn value(&self) -> Option<&[u8]> {
+        match &self.place {
+            Place::InTree(cursor) => cursor.value(),
+            Place::InRow(value) => value.as_deref(),
+        }
+    }
+
+    /// The length of the key without its mark.
+    pub fn name_bytes(&self) -> usize {
+        self.key.len() - 1
+    }
+}
+
+/// The pages of one collection, with the batch's changes on top.
+struct CollectionPages<'c, R> {
+    rows: &'c R,
+    changes: &'c mut Overlay,
+    prefix: &'c Prefix,
+}
+
+impl<R: Rows> PageStore for CollectionPages<'_, R> {
+    type Error = R::Error;
+
+    fn read(&self, number: u64) -> Result<Option<Page>, R::Error> {
+        read_page(self.rows, self.changes, &page_row(self.prefix, number))
+    }
+
+    fn write(&mut self, number: u64, page: Page, edit: &PageEdit<'_>) {
+        self.changes.edit_page(&page_row(self.prefix, number), page, edit);
+    }
+
+    fn remove(&mut self, number: u64) {
+        self.changes.write(page_row(self.prefix, number), Content::Removed);
+    }
+}
+
+fn read_page<R: Rows>(rows: &R, changes: &Overlay, row: &[u8]) -> Result<Option<Page>, R::Error> {
+    let value = match changes.get(row) {
+        Some(Content::Page(page)) => return Ok(Some(page.clone())),
+        Some(changed) => changed.shared_value(),
+        None => rows.get(row)?,
+    };
+    Ok(value.map(Page::decode).transpose()?)
 }
 
 /// Builds the key of a collection's entry from its kind (see `head::marks`) and its name.
@@ -38,7 +100,7 @@ pub fn entry_key(mark: u8, name: &[u8]) -> Vec<u8> {
     key
 }
 
-fn page_row(prefix: &[u8], number: u64) -> [u8; PREFIX_BYTES + 1 + 8] {
+fn page_row(prefix: &Prefix, number: u64) -> [u8; PREFIX_BYTES + 1 + 8] {
     let mut row = [marks::PAGE; PREFIX_BYTES + 1 + 8];
     row[..PREFIX_BYTES].copy_from_slice(prefix);
     row[PREFIX_BYTES + 1..].copy_from_slice(&number.to_be_bytes());
@@ -54,7 +116,7 @@ impl OpenCollection {
     /// Returns the row key of an entry that is not in the tree, because the collection has not been fully
     /// converted.
     pub(crate) fn row(&self, key: &[u8]) -> Vec<u8> {
-        [&self.prefix, key].concat()
+        [&self.prefix[..], key].concat()
     }
 
     /// Returns the collection's tree, or `None` if some entries still have rows of their own.
@@ -75,14 +137,16 @@ impl OpenCollection {
 
 impl<R: Rows> View<'_, R> {
     /// Returns a reader for the pages of the collection whose rows have this prefix.
-    pub(crate) fn pages(&self, prefix: &[u8]) -> impl Fn(u64) -> Result<Option<Page>, R::Error> {
-        move |number| {
-            let row = page_row(prefix, number);
-            Ok(match self.changes.page(&row) {
-                Some(changed) => changed?,
-                None => self.rows.get(&row)?.map(Page::decode).transpose()?,
-            })
-        }
+    pub(crate) fn pages(&self, prefix: &Prefix) -> impl Fn(u64) -> Result<Option<Page>, R::Error> {
+        move |number| read_page(self.rows, self.changes, &page_row(prefix, number))
+    }
+
+    pub fn seek<'k>(&self, open: &OpenCollection, key: &'k [u8]) -> Result<EntryCursor<'k>, R::Error> {
+        let place = match open.tree_for(key) {
+            Some(tree) => Place::InTree(tree.seek(&self.pages(&open.prefix), Target::Key(key))?),
+            None => Place::InRow(self.row(&open.row(key))?),
+        };
+        Ok(EntryCursor { key, place })
     }
 
     pub fn entry_value(&self, open: &OpenCollection, key: &[u8]) -> Result<Option<Bytes>, R::Error> {
@@ -225,38 +289,26 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Writes an entry of a collection, or removes it with `None`. Returns its previous value. It does not
-    /// update the head's counts of elements.
-    pub fn swap_entry(
+    /// Writes the entry at a cursor, or removes it with `None`. It does not update the head's counts of
+    /// elements.
+    pub fn write_entry(
         &mut self,
         open: &mut OpenCollection,
-        key: &[u8],
+        cursor: EntryCursor<'_>,
         value: Option<&[u8]>,
-    ) -> ActResult<Option<Bytes>, R> {
-        let is_in_tree = open.tree_for(key).is_some();
-        let Some(contents) = open.head.contents.as_mut().filter(|_| is_in_tree) else {
-            return self.swap_row(open.row(key), value);
+    ) -> ActResult<(), R> {
+        let EntryCursor { key, place } = cursor;
+        let (Place::InTree(cursor), Some(contents)) = (place, &mut open.head.contents) else {
+            return self.swap_row(open.row(key), value).map(drop);
         };
-        let edited = {
-            let view = self.view();
-            let pages = view.pages(&open.prefix);
-            match value {
-                Some(value) if !view.tablet.replays(OldRule::SmallElements) => {
-                    contents.tree.put_apart(&pages, key, value)
-                }
-                Some(value) => contents.tree.put(&pages, Target::Key(key), value),
-                None => contents.tree.remove(&pages, Target::Key(key)),
-            }
-        }?;
         if key.first().is_some_and(|mark| marks::is_auxiliary(*mark)) {
             let bytes = |value: Option<&[u8]>| value.map_or(0, |value| (key.len() + value.len()) as u64);
-            contents.auxiliary_bytes = contents.auxiliary_bytes + bytes(value) - bytes(edited.old.as_deref());
+            contents.auxiliary_bytes = contents.auxiliary_bytes + bytes(value) - bytes(cursor.value());
         }
-        self.write_pages(&open.prefix, edited.pages);
-        Ok(edited.old)
+        Ok(self.edit_tree(&mut contents.tree, &open.prefix, cursor, value.map(|value| (key, value)))?)
     }
 
-    /// Like `swap_entry`, for callers that do not need the previous value.
+    /// Writes the entry with this key, or removes it with `None`.
     pub fn set_entry(
         &mut self,
         open: &mut OpenCollection,
@@ -264,10 +316,27 @@ impl<R: Rows> ApplyContext<'_, R> {
         value: Option<&[u8]>,
     ) -> ActResult<(), R> {
         if open.tree_for(key).is_some() {
-            return self.swap_entry(open, key, value).map(drop);
+            let cursor = self.view().seek(open, key)?;
+            return self.write_entry(open, cursor, value);
         }
         self.changes.insert(open.row(key), value.map(Bytes::copy_from_slice));
         Ok(())
+    }
+
+    /// Puts an item at the cursor, or removes the item there with `None`.
+    pub(crate) fn edit_tree(
+        &mut self,
+        tree: &mut Tree,
+        prefix: &Prefix,
+        cursor: Cursor,
+        item: Option<Item<'_>>,
+    ) -> Result<(), R::Error> {
+        let pages = &mut CollectionPages { rows: self.rows, changes: &mut self.changes, prefix };
+        match item {
+            Some(item) if self.tablet.replays(OldRule::SmallElements) => tree.put(pages, cursor, item),
+            Some(item) => tree.put_apart(pages, cursor, item),
+            None => tree.remove(pages, cursor),
+        }
     }
 
     pub(crate) fn swap_row(&mut self, row: Vec<u8>, value: Option<&[u8]>) -> ActResult<Option<Bytes>, R> {
@@ -277,11 +346,5 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.changes.insert(row, value.map(Bytes::copy_from_slice));
         }
         Ok(old)
-    }
-
-    pub(crate) fn write_pages(&mut self, prefix: &[u8], pages: Vec<(u64, Option<Page>)>) {
-        for (number, page) in pages {
-            self.changes.insert_page(&page_row(prefix, number), page);
-        }
     }
 }

@@ -17,7 +17,7 @@ use crate::head::marks::ELEMENT;
 use crate::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, slot_of_row};
 use crate::migrate::OldRule;
 use crate::view::{KeyRow, View};
-use layout::{OpenCollection, entry_key};
+use layout::{EntryCursor, OpenCollection, entry_key};
 
 /// The maximum number of fields in Redis's `listpack` encoding of a hash.
 pub(crate) const HASH_LISTPACK_MAX_ELEMENTS: u64 = 512;
@@ -155,37 +155,47 @@ impl<R: Rows> ApplyContext<'_, R> {
         if bytes > self.tablet.value_max_bytes { fault(Fault::TooLarge) } else { Ok(()) }
     }
 
-    /// Adds or replaces an element, and returns its previous value.
+    /// Adds or replaces an element, and returns whether it is new.
     pub fn put_element(
         &mut self,
         open: &mut OpenCollection,
         name: &[u8],
         value: &[u8],
-    ) -> ActResult<Option<Bytes>, R> {
-        self.swap_element(open, name, Some(value))
+    ) -> ActResult<bool, R> {
+        Ok(!self.put_or_remove_element(open, name, Some(value))?)
     }
 
-    /// Removes an element, and returns its previous value.
-    pub fn remove_element(&mut self, open: &mut OpenCollection, name: &[u8]) -> ActResult<Option<Bytes>, R> {
-        self.swap_element(open, name, None)
+    /// Removes an element, and returns whether it existed.
+    pub fn remove_element(&mut self, open: &mut OpenCollection, name: &[u8]) -> ActResult<bool, R> {
+        self.put_or_remove_element(open, name, None)
     }
 
-    fn swap_element(
+    fn put_or_remove_element(
         &mut self,
         open: &mut OpenCollection,
         name: &[u8],
         value: Option<&[u8]>,
-    ) -> ActResult<Option<Bytes>, R> {
+    ) -> ActResult<bool, R> {
+        let key = entry_key(ELEMENT, name);
+        let cursor = self.view().seek(open, &key)?;
+        let existed = cursor.value().is_some();
+        self.write_element_at(open, cursor, value).map(|()| existed)
+    }
+
+    /// Writes the element at a cursor, or removes it with `None`.
+    pub fn write_element_at(
+        &mut self,
+        open: &mut OpenCollection,
+        cursor: EntryCursor<'_>,
+        value: Option<&[u8]>,
+    ) -> ActResult<(), R> {
         self.check_changes()?;
-        if name.len() > KEY_MAX_BYTES && value.is_some() {
-            // The name does not fit into the key of a row, so it must wait until the conversion is done.
-            if open.complete_tree().is_none() {
-                return fault(Fault::ElementTooLong);
-            }
+        // Such a name does not fit into the key of a row, so it must wait until the conversion is done.
+        if cursor.name_bytes() > KEY_MAX_BYTES && value.is_some() && open.complete_tree().is_none() {
+            return fault(Fault::ElementTooLong);
         }
-        let old = self.swap_entry(open, &entry_key(ELEMENT, name), value)?;
-        open.head.count(name.len(), old.as_deref(), value);
-        Ok(old)
+        open.head.count(cursor.name_bytes(), cursor.value(), value);
+        self.write_entry(open, cursor, value)
     }
 
     /// Writes the head of a changed collection with a new version. An empty collection is deleted, unless it
@@ -209,7 +219,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let (flags, expires_at_ms) =
             key_row.live().map_or((0, None), |record| (record.flags, record.expires_at_ms));
         let header = self.new_header(flags, expires_at_ms);
-        self.put_head(key_row, &header, &head);
+        self.put_head(key_row, &header, head);
     }
 
     /// Removes the key's current value of any type, and creates an empty collection.

@@ -236,7 +236,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                     return Ok(false);
                 }
                 let header = self.new_header(0, *expires_at_ms);
-                self.put_head(open.key_row, &header, &open.head);
+                self.put_head(open.key_row, &header, open.head);
                 return Ok(fits);
             }
         }
@@ -262,7 +262,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         for (to, record, head) in moved {
             let (key_row, header) = (self.find_row(to)?, self.header_with(attributes_of(&record)));
             match head {
-                Some(head) => self.put_head(key_row, &header, &head),
+                Some(head) => self.put_head(key_row, &header, head),
                 None => self.put(
                     key_row,
                     &header,

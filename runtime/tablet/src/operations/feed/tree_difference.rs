@@ -105,9 +105,9 @@ impl TreeVersions {
         let mut path = vec![(self.roots[side].clone(), 0)];
         while let Some((page, next)) = path.pop() {
             if page.is_leaf() {
-                current
-                    .elements
-                    .extend(page.items(0..page.length()).map(|(_, value)| page.bytes().slice_ref(value)));
+                current.elements.extend(
+                    page.items(0..page.length()).map(|(_, value)| page.shared_bytes().slice_ref(value)),
+                );
                 continue;
             }
             let (child, has_inner_children) = (page.child(next), page.level() > 1);

@@ -159,7 +159,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.remove_fields(&mut open, &due)?;
         open.head.first = next_ms.unwrap_or(NO_FIELD_EXPIRES);
         match open.key_row.live().map(RecordHeader::of) {
-            Some(unchanged) if due.is_empty() => self.put_head(open.key_row, &unchanged, &open.head),
+            Some(unchanged) if due.is_empty() => self.put_head(open.key_row, &unchanged, open.head),
             _ => {
                 self.notify(key, 'h', "hexpired");
                 if open.head.elements == 0 {

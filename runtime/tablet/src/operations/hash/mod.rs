@@ -173,7 +173,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     ) -> ActResult<usize, R> {
         let (before, mut added) = (open.head.elements, Vec::new());
         for (field, value) in pairs {
-            if self.put_element(open, field, value)?.is_none() {
+            if self.put_element(open, field, value)? {
                 added.push(field);
             } else if matches!(old_expiry, OldExpiry::Clear) {
                 self.set_field_expiry(open, field, None)?;
@@ -190,7 +190,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     ) -> ActResult<usize, R> {
         let (before, mut removed) = (open.head.elements, Vec::new());
         for field in fields {
-            if self.remove_element(open, field)?.is_some() {
+            if self.remove_element(open, field)? {
                 self.set_field_expiry(open, field, None)?;
                 removed.push(field);
             }
@@ -203,7 +203,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub(super) fn remove_all(&mut self, open: &mut OpenCollection, names: &[Bytes]) -> ActResult<usize, R> {
         let mut removed = 0;
         for name in names {
-            removed += usize::from(self.remove_element(open, name)?.is_some());
+            removed += usize::from(self.remove_element(open, name)?);
         }
         Ok(removed)
     }

@@ -172,7 +172,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             RecordHeader { recache: record.recache, ..self.new_header(record.flags, record.expires_at_ms) };
         match key_row.any_head() {
             Some(head) => {
-                self.put_head(target, &header, head);
+                self.put_head(target, &header, head.clone());
                 self.remove_row(key_row);
             }
             None => {
@@ -204,9 +204,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         let prefix = crate::head::element_prefix(crate::head::slot_of_row(&target.row), copied.incarnation);
         for (suffix, value) in elements {
             self.check_changes()?;
-            self.changes.insert([&prefix, &suffix[..]].concat(), Some(value));
+            self.changes.insert([&prefix[..], &suffix[..]].concat(), Some(value));
         }
-        self.put_head(target, &header, &copied);
+        self.put_head(target, &header, copied);
         Ok(Value::Integer(1))
     }
 }

@@ -10,9 +10,8 @@ use dkc_kv::operation::End;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
-use crate::migrate::OldRule;
 use crate::operations::ActResult;
-use crate::operations::collection::layout::{OpenCollection, entry_key};
+use crate::operations::collection::layout::{OpenCollection, Prefix, entry_key};
 use crate::tree::{Target, Tree};
 use crate::view::View;
 
@@ -140,23 +139,18 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub(crate) fn change_tree(
         &mut self,
         tree: &mut Tree,
-        prefix: &[u8],
+        prefix: &Prefix,
         index: u64,
         change: Change<'_>,
     ) -> Result<Option<Bytes>, R::Error> {
-        let edited = {
-            let view = self.view();
-            let pages = view.pages(prefix);
-            match change {
-                Change::Insert(element) if !view.tablet.replays(OldRule::SmallElements) => {
-                    tree.insert_apart(&pages, index, element)
-                }
-                Change::Insert(element) => tree.insert(&pages, index, element),
-                Change::Replace(element) => tree.put(&pages, Target::Rank(index), element),
-                Change::Remove => tree.remove(&pages, Target::Rank(index)),
-            }
-        }?;
-        self.write_pages(prefix, edited.pages);
-        Ok(edited.old)
+        let cursor = tree.seek(&self.view().pages(prefix), Target::Rank(index))?;
+        let (cursor, element) = match change {
+            Change::Insert(element) => (cursor.before(), Some(element)),
+            Change::Replace(element) => (cursor, Some(element)),
+            Change::Remove => (cursor, None),
+        };
+        let old = cursor.owned_value();
+        self.edit_tree(tree, prefix, cursor, element.map(|element| (&[][..], element)))?;
+        Ok(old)
     }
 }

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use dkc_kv::operation::{AddHow, Condition, SortedSetAct, SortedSetRange};
 use dkc_kv::{Fault, Key, Score, Value};
 
-use super::collection::layout::{OpenCollection, entry_key};
+use super::collection::layout::{EntryCursor, OpenCollection, entry_key};
 use super::{ActResult, fault, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
-use crate::head::marks::BY_SCORE;
+use crate::head::marks::{BY_SCORE, ELEMENT};
 use crate::head::{CollectionKind, encode_score};
 use crate::migrate::OldRule;
 use crate::view::View;
@@ -216,7 +216,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let (mut added, mut changed, mut last) = (0, 0, None);
         for (score, member) in elements {
-            let old = self.view().element(&open, member)?.map(|score| score_of(&score));
+            let entry = entry_key(ELEMENT, member);
+            let cursor = self.view().seek(&open, &entry)?;
+            let old = cursor.value().map(score_of);
             let wanted = if options.increments { old.unwrap_or(0.0) + score.0 } else { score.0 };
             if !options.allows(old, wanted) {
                 last = None;
@@ -226,7 +228,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             added += usize::from(old.is_none());
             if old.is_none_or(|old| old != wanted) {
                 changed += usize::from(old.is_some());
-                self.put_member(&mut open, member, wanted)?;
+                self.write_member(&mut open, cursor, member, Some(wanted))?;
             }
         }
         if added + changed > 0 {
@@ -289,16 +291,33 @@ impl<R: Rows> ApplyContext<'_, R> {
         member: &[u8],
         score: f64,
     ) -> ActResult<(), R> {
-        if let Some(old) = self.put_element(open, member, &score.to_be_bytes())? {
-            self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
-        }
-        self.set_entry(open, &entry_key(BY_SCORE, &by_score(score, member)), Some(&[]))
+        let entry = entry_key(ELEMENT, member);
+        let cursor = self.view().seek(open, &entry)?;
+        self.write_member(open, cursor, member, Some(score))
     }
 
     pub(super) fn remove_member(&mut self, open: &mut OpenCollection, member: &[u8]) -> ActResult<bool, R> {
-        let Some(old) = self.remove_element(open, member)? else { return Ok(false) };
-        self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
-        Ok(true)
+        let entry = entry_key(ELEMENT, member);
+        let cursor = self.view().seek(open, &entry)?;
+        let existed = cursor.value().is_some();
+        self.write_member(open, cursor, member, None).map(|()| existed)
+    }
+
+    /// Writes the member at a cursor, or removes it with `None`, and updates the index by score.
+    fn write_member(
+        &mut self,
+        open: &mut OpenCollection,
+        cursor: EntryCursor<'_>,
+        member: &[u8],
+        score: Option<f64>,
+    ) -> ActResult<(), R> {
+        let (old, value) = (cursor.value().map(score_of), score.map(f64::to_be_bytes));
+        self.write_element_at(open, cursor, value.as_ref().map(|value| &value[..]))?;
+        let index_key = |score| [&[BY_SCORE], &encode_score(score)[..], member].concat();
+        if let Some(old) = old {
+            self.set_entry(open, &index_key(old), None)?;
+        }
+        score.map_or(Ok(()), |score| self.set_entry(open, &index_key(score), Some(&[])))
     }
 
     fn take_members(

@@ -16,6 +16,7 @@
 
 use bytes::Bytes;
 use dkc_kv::codec::{pack, unpack};
+use dkc_kv::number::decimal;
 use dkc_kv::operation::stream::{IdRange, NAME_MAX_BYTES, StreamId};
 use dkc_kv::{Fault, Key, Value};
 use serde::de::DeserializeOwned;
@@ -156,7 +157,8 @@ fn invert_id(id: StreamId) -> StreamId {
 }
 
 pub fn id_value(id: StreamId) -> Value {
-    Value::Text(id.to_string().into())
+    let [(ms, ms_at), (sequence, sequence_at)] = [id.0, id.1].map(decimal);
+    Value::Text([&ms[ms_at..], b"-", &sequence[sequence_at..]].concat().into())
 }
 
 pub fn entry_value((id, fields): Entry) -> Value {
@@ -424,7 +426,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     ) -> ActResult<(), R> {
         stream.state.first = if stream.length() == 0 { id } else { stream.state.first.min(id) };
         stream.state.last = stream.state.last.max(id);
-        if self.put_element(&mut stream.open, &name_of(id), &pack(&fields))?.is_none() {
+        if self.put_element(&mut stream.open, &name_of(id), &pack(&fields))? {
             stream.state.added = stream.state.added.saturating_add(1);
         }
         self.set_reversed(stream, id, Some(&[]))
@@ -438,7 +440,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     ) -> ActResult<Vec<StreamId>, R> {
         let mut removed = Vec::new();
         for id in ids {
-            if self.remove_element(&mut stream.open, &name_of(*id))?.is_some() {
+            if self.remove_element(&mut stream.open, &name_of(*id))? {
                 self.set_reversed(stream, *id, None)?;
                 removed.push(*id);
             }
@@ -482,8 +484,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.check_changes()?;
         let (id, packed) = (name_of(id), new.as_ref().map(pack));
         let key = key_in(PENDING, group, &id);
-        let old = self.swap_entry(&mut stream.open, &key, packed.as_deref())?;
-        let old: Option<PendingEntry> = old.map(|old| self.view().decode_value(&old)).transpose()?;
+        let cursor = self.view().seek(&stream.open, &key)?;
+        let old: Option<PendingEntry> =
+            cursor.value().map(|old| self.view().decode_value(old)).transpose()?;
+        self.write_entry(&mut stream.open, cursor, packed.as_deref())?;
         let [from, to] = [&old, &new].map(|pending| pending.as_ref().map(|pending| &pending.consumer));
         for (consumer, change) in [(from, -1), (to, 1)].into_iter().filter(|_| from != to) {
             let Some(consumer) = consumer else { continue };

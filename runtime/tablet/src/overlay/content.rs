@@ -1,0 +1,83 @@
+//! Defines the forms in which the overlay keeps the value of a row.
+
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+
+use crate::head::Head;
+use crate::page::Page;
+use crate::rows::RecordHeader;
+
+#[derive(Debug)]
+pub enum Content {
+    Removed,
+    Encoded(Bytes),
+    /// A page of a tree, which needs no validation.
+    Page(Page),
+    Head(Box<DecodedHead>),
+}
+
+/// The data row of a collection or paged string.
+#[derive(Debug)]
+pub struct DecodedHead {
+    pub header: RecordHeader,
+    pub head: Head,
+    encoded: OnceLock<Bytes>,
+}
+
+impl DecodedHead {
+    fn encoded(&self) -> &Bytes {
+        self.encoded.get_or_init(|| self.head.encode(&self.header))
+    }
+}
+
+impl Content {
+    pub fn of_head(header: &RecordHeader, head: Head) -> Content {
+        Content::Head(Box::new(DecodedHead { header: header.as_stored(), head, encoded: OnceLock::new() }))
+    }
+
+    /// The size of the encoded value.
+    #[inline]
+    pub fn size_bytes(&self) -> usize {
+        match self {
+            Content::Removed => 0,
+            Content::Encoded(value) => value.len(),
+            Content::Page(page) => page.bytes().len(),
+            Content::Head(decoded) => decoded.head.encoded_bytes(),
+        }
+    }
+
+    /// Returns the encoded value, or `None` for a removed row.
+    #[inline]
+    pub fn value(&self) -> Option<&[u8]> {
+        match self {
+            Content::Removed => None,
+            Content::Encoded(value) => Some(value),
+            Content::Page(page) => Some(page.bytes()),
+            Content::Head(decoded) => Some(decoded.encoded()),
+        }
+    }
+
+    /// Like `value`, for a caller that keeps it.
+    #[inline]
+    pub fn shared_value(&self) -> Option<Bytes> {
+        match self {
+            Content::Removed => None,
+            Content::Encoded(value) => Some(value.clone()),
+            Content::Page(page) => Some(page.shared_bytes()),
+            Content::Head(decoded) => Some(decoded.encoded().clone()),
+        }
+    }
+
+    pub fn into_value(self) -> Option<Bytes> {
+        match self {
+            Content::Removed => None,
+            Content::Encoded(value) => Some(value),
+            Content::Page(page) => Some(page.into_bytes()),
+            Content::Head(decoded) => {
+                let DecodedHead { header, head, encoded } = *decoded;
+                Some(encoded.into_inner().unwrap_or_else(|| head.encode(&header)))
+            }
+        }
+    }
+}
