@@ -26,6 +26,7 @@ mod tests;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::mem::ManuallyDrop;
 
 use depot::Depot;
 use magazine::Magazine;
@@ -36,7 +37,23 @@ static ALLOCATOR: CachingAllocator = CachingAllocator;
 static DEPOT: Depot = Depot::new();
 
 thread_local! {
-    static CACHE: ThreadCache<'static> = const { ThreadCache::new(&DEPOT) };
+    /// It has no destructor, so an access need not check whether the thread is starting or ending.
+    static CACHE: ManuallyDrop<ThreadCache<'static>> = const { ManuallyDrop::new(ThreadCache::new(&DEPOT)) };
+    static OWNER: CacheOwner = const { CacheOwner };
+}
+
+/// Empties the thread's cache when the thread ends.
+struct CacheOwner;
+
+impl Drop for CacheOwner {
+    fn drop(&mut self) {
+        CACHE.with(|cache| cache.magazines.iter().for_each(|magazine| magazine.set(None)));
+    }
+}
+
+/// Lends the thread's cache to work that may add a magazine. Returns `None` once the thread is ending.
+fn with_owned_cache<T>(work: impl FnOnce(&ThreadCache<'_>) -> T) -> Option<T> {
+    OWNER.try_with(|_| CACHE.with(|cache| work(cache))).ok()
 }
 
 struct ThreadCache<'d> {
@@ -51,12 +68,21 @@ impl<'d> ThreadCache<'d> {
     }
 
     /// Takes out the magazine of a class, which the caller must put back.
-    #[inline]
     fn take_magazine(&self, class: SizeClass) -> Option<Magazine> {
         self.magazines[class.0].take().or_else(|| Magazine::new(class))
     }
 
-    #[inline]
+    /// Lends the magazine of a class to `work`, if the thread has one.
+    #[inline(always)]
+    fn with_magazine<T>(&self, class: SizeClass, work: impl FnOnce(&mut Magazine) -> Option<T>) -> Option<T> {
+        let place = self.magazines.get(class.0)?;
+        let mut magazine = ManuallyDrop::new(place.take()?);
+        let result = work(&mut magazine);
+        // The place is empty, so this leaks nothing, and it spares the callers the code that drops a magazine.
+        std::mem::forget(place.replace(Some(ManuallyDrop::into_inner(magazine))));
+        result
+    }
+
     fn pop(&self, class: SizeClass) -> Option<*mut u8> {
         let mut magazine = self.take_magazine(class)?;
         if magazine.is_empty() {
@@ -72,7 +98,6 @@ impl<'d> ThreadCache<'d> {
     /// # Safety
     ///
     /// The block must be unused and of this class.
-    #[inline]
     unsafe fn push(&self, class: SizeClass, block: *mut u8) -> bool {
         let Some(mut magazine) = self.take_magazine(class) else { return false };
         if magazine.is_full()
@@ -92,25 +117,59 @@ impl<'d> ThreadCache<'d> {
 
 struct CachingAllocator;
 
+/// Allocates when the thread's magazine is empty or missing.
+///
+/// # Safety
+///
+/// The layout must not be empty.
+#[inline(never)]
+unsafe fn alloc_from_depot(layout: Layout) -> *mut u8 {
+    let class = SizeClass::of(layout);
+    let cached = class.and_then(|class| with_owned_cache(|cache| cache.pop(class))?);
+    // SAFETY: neither layout is empty.
+    cached.unwrap_or_else(|| unsafe { System.alloc(class.map_or(layout, SizeClass::layout)) })
+}
+
+/// Frees a block when the thread's magazine is full or missing.
+///
+/// # Safety
+///
+/// The block must be unused, and have been allocated here with this layout.
+#[inline(never)]
+unsafe fn dealloc_to_depot(block: *mut u8, layout: Layout) {
+    let class = SizeClass::of(layout);
+    // SAFETY: the block has the layout from which its class was computed.
+    unsafe {
+        if !class.is_some_and(|class| with_owned_cache(|cache| cache.push(class, block)) == Some(true)) {
+            System.dealloc(block, class.map_or(layout, SizeClass::layout));
+        }
+    }
+}
+
+/// Lends this thread's magazine for a layout to `work`, if there is one.
+#[inline(always)]
+fn with_magazine<T>(layout: Layout, work: impl FnOnce(&mut Magazine) -> Option<T>) -> Option<T> {
+    let class = SizeClass::of(layout)?;
+    CACHE.with(|cache| cache.with_magazine(class, work))
+}
+
 // SAFETY: a class's layout is at least as large and as aligned as every layout in the class, and a cached
 // block is in one magazine only. The standard library guarantees that `thread_local!` does not use the global
-// allocator. Once a thread's cache is dropped, `try_with` fails and the system's allocator is used directly.
+// allocator. Once a thread's cache has lost its owner, it stays empty and the system's allocator is used directly.
 unsafe impl GlobalAlloc for CachingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let class = SizeClass::of(layout);
-        let cached = class.and_then(|class| CACHE.try_with(|cache| cache.pop(class)).ok()?);
-        // SAFETY: neither layout is empty.
-        cached.unwrap_or_else(|| unsafe { System.alloc(class.map_or(layout, SizeClass::layout)) })
+        // SAFETY: the caller guarantees that the layout is not empty.
+        with_magazine(layout, Magazine::pop).unwrap_or_else(|| unsafe { alloc_from_depot(layout) })
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        let class = SizeClass::of(layout);
         // SAFETY: the caller gives up the block, and passes the layout from which its class was computed.
         unsafe {
-            if !class.is_some_and(|class| CACHE.try_with(|cache| cache.push(class, block)) == Ok(true)) {
-                System.dealloc(block, class.map_or(layout, SizeClass::layout));
+            if with_magazine(layout, |magazine| (!magazine.is_full()).then(|| magazine.push(block))).is_none()
+            {
+                dealloc_to_depot(block, layout);
             }
         }
     }

@@ -81,9 +81,12 @@ impl Magazine {
     #[inline]
     pub fn pop(&mut self) -> Option<*mut u8> {
         let contents = self.contents_mut();
-        contents.count = contents.count.checked_sub(1)?;
-        prefetch(contents.blocks[contents.count.saturating_sub(2)], contents.class);
-        Some(contents.blocks[contents.count])
+        let (block, older) = contents.blocks.get(..contents.count)?.split_last()?;
+        contents.count = older.len();
+        if let [.., soon, _] = older {
+            prefetch(*soon, contents.class);
+        }
+        Some(*block)
     }
 
     /// Adds a block to a magazine that is not full.
@@ -128,7 +131,9 @@ impl Drop for Magazine {
 #[cfg(target_arch = "x86_64")]
 fn prefetch(block: *mut u8, class: SizeClass) {
     use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-    for end in [block, block.wrapping_add(class.layout().size() - 1)] {
+
+    use crate::size_class::{ALIGNMENT, HEADER_BYTES};
+    for end in [block, block.wrapping_add(class.0.wrapping_mul(ALIGNMENT)).wrapping_sub(HEADER_BYTES + 1)] {
         // SAFETY: a prefetch is only a hint, and accepts any address.
         unsafe { _mm_prefetch::<_MM_HINT_T0>(end.cast()) };
     }

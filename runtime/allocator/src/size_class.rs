@@ -4,7 +4,7 @@ use std::alloc::Layout;
 
 /// glibc adds a header of this size to a block, and rounds the sum up to `ALIGNMENT`.
 pub const HEADER_BYTES: usize = 8;
-const ALIGNMENT: usize = 16;
+pub const ALIGNMENT: usize = 16;
 /// Up to this size, the classes are glibc's own sizes and waste nothing.
 const FINE_MAX_BYTES: usize = 1024;
 /// The distance between larger classes. The pages of collections change their size with every edit.
@@ -21,10 +21,12 @@ impl SizeClass {
     /// Returns `None` for a block that is not cached.
     #[inline]
     pub fn of(layout: Layout) -> Option<SizeClass> {
+        if layout.size() > BLOCK_MAX_BYTES - HEADER_BYTES || layout.align() > ALIGNMENT {
+            return None;
+        }
         let bytes = layout.size() + HEADER_BYTES;
-        let bytes = if bytes <= FINE_MAX_BYTES { bytes } else { bytes.next_multiple_of(COARSE_STEP_BYTES) };
-        (bytes <= BLOCK_MAX_BYTES && layout.align() <= ALIGNMENT)
-            .then(|| SizeClass(bytes.div_ceil(ALIGNMENT).max(2)))
+        let mask = if bytes <= FINE_MAX_BYTES { ALIGNMENT - 1 } else { COARSE_STEP_BYTES - 1 };
+        Some(SizeClass((((bytes + mask) & !mask) / ALIGNMENT).max(2)))
     }
 
     #[inline]
