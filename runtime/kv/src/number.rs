@@ -68,13 +68,18 @@ pub fn count(value: &[u8], delta: Delta) -> Result<CounterUpdate, CounterError> 
 
 /// Parses an i64 as Redis does. Spaces, a plus sign, leading zeros and trailing characters are refused.
 pub fn parse_exact(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_canonical = match digits {
-        [b'0'] => digits.len() == text.len(),
-        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
+    let magnitude = |digits: &[u8]| {
+        let add = |sum: u64, byte: &u8| {
+            sum.checked_mul(10)?.checked_add(u64::from(char::from(*byte).to_digit(10)?))
+        };
+        digits.iter().try_fold(0, add)
     };
-    is_canonical.then_some(text).and_then(|text| std::str::from_utf8(text).ok()?.parse().ok())
+    match text {
+        [b'0'] => Some(0),
+        [b'1'..=b'9', ..] => magnitude(text)?.try_into().ok(),
+        [b'-', b'1'..=b'9', ..] => 0_i64.checked_sub_unsigned(magnitude(&text[1..])?),
+        _ => None,
+    }
 }
 
 /// Applies memcached's `incr` or `decr`. Returns the new number and the padded value, or `None` if the value

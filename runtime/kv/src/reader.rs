@@ -147,8 +147,9 @@ impl<'a> Reader<'a> {
 
 /// Serialises a value with postcard.
 pub fn pack(value: &impl serde::Serialize) -> Bytes {
-    // This cannot fail, because it writes to memory and postcard supports all types that callers use.
-    postcard::to_vec(value).unwrap_or_default().into()
+    // Neither call can fail, because they write to memory and postcard supports all types that callers use.
+    let out = Vec::with_capacity(postcard::serialized_size(value).unwrap_or(0));
+    postcard::serialize_with_flavor(value, out).unwrap_or_default().into()
 }
 
 /// Reverses [`pack`]. `what` names the structure in the error.

@@ -75,12 +75,18 @@ impl postcard::ser_flavors::Flavor for PostcardOutput<'_> {
 
     #[inline]
     fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
-        self.try_extend(&[byte])
+        self.0.put_u8(byte);
+        Ok(())
     }
 
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
-        self.0.put_slice(bytes);
+        // Most tags and lengths take one byte, for which a call of `memcpy` is slow.
+        if let [byte] = bytes {
+            self.0.put_u8(*byte)
+        } else {
+            self.0.put_slice(bytes)
+        }
         Ok(())
     }
 

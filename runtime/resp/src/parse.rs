@@ -19,6 +19,8 @@ use crate::refusal::TOO_LARGE;
 pub const ARGUMENTS_MAX: usize = 1024 * 1024;
 /// The maximum length of an inline command, and of the header line of an array or bulk string.
 const LINE_MAX_BYTES: usize = 64 * 1024;
+/// The arguments for which the parser makes room before they have arrived.
+const RESERVED_ARGUMENTS: usize = 16;
 /// The maximum size of a whole command, without `OPERATIONS_ROOM_BYTES` for its name, key and options. It is
 /// small enough to fit into one frame to a server.
 pub const COMMAND_MAX_BYTES: usize = 64 * 1024 * 1024;
@@ -192,7 +194,8 @@ impl Parser {
             self.state =
                 State::Swallowing { missing: count as usize, bytes: 0, outcome: RespParseOutcome::TooLarge };
         } else if count > 0 {
-            self.state = State::Strings { found: Vec::new(), missing: count as usize, at: 0 };
+            let found = Vec::with_capacity(RESERVED_ARGUMENTS.min(count as usize));
+            self.state = State::Strings { found, missing: count as usize, at: 0 };
         }
         None
     }
@@ -308,7 +311,20 @@ const ARRAY_LENGTH_MAX: i64 = i32::MAX as i64;
 pub(crate) const BULK_MAX_BYTES: i64 = 512 * 1024 * 1024;
 
 /// Parses the line that starts at `at`. Returns its number, if it is valid, and the offset of the next line.
+#[inline]
 fn parse_number_line(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize), LineError> {
+    let digit = |byte: u8| i64::from(byte - b'0');
+    // Most counts and lengths are this short.
+    match input[at..] {
+        [only @ b'0'..=b'9', b'\r', _, ..] => Ok((Some(digit(only)), at + 3)),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
+            Ok((Some(10 * digit(tens) + digit(ones)), at + 4))
+        }
+        _ => parse_long_number_line(input, at),
+    }
+}
+
+fn parse_long_number_line(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize), LineError> {
     let rest = &input[at..];
     let Some(end) = memchr::memchr(b'\r', &rest[..rest.len().min(LINE_MAX_BYTES)]) else {
         return Err(if rest.len() < LINE_MAX_BYTES { LineError::Missing } else { LineError::TooLong });

@@ -226,9 +226,8 @@ pub fn request_of_script(args: &[Bytes], seed: u64) -> Result<Request, ErrorMess
 pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
     let mut lower = [0; NAME_MAX_BYTES];
     let lower = lower.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    std::str::from_utf8(lower).ok().and_then(find)
+    lower.iter_mut().zip(name).for_each(|(lower, byte)| *lower = byte.to_ascii_lowercase());
+    table::find_bytes(lower)
 }
 
 /// Returns the name of a valid command including its subcommand, such as `client|id`.

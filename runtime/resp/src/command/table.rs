@@ -34,7 +34,7 @@ pub const COMMANDS: &[CommandInfo] = &sorted_rows::<{ count() }>();
 static PREFIXES: [u64; count()] = {
     let (mut all, mut at) = ([0; count()], 0);
     while at < all.len() {
-        all[at] = name_prefix(COMMANDS[at].name);
+        all[at] = name_prefix(COMMANDS[at].name.as_bytes());
         at += 1;
     }
     all
@@ -42,18 +42,22 @@ static PREFIXES: [u64; count()] = {
 
 /// Looks up a command by its lower-case name.
 pub fn find(name: &str) -> Option<&'static CommandInfo> {
+    find_bytes(name.as_bytes())
+}
+
+pub(super) fn find_bytes(name: &[u8]) -> Option<&'static CommandInfo> {
     let prefix = name_prefix(name);
     let first = PREFIXES.partition_point(|other| *other < prefix);
     let candidates =
         COMMANDS[first..].iter().zip(&PREFIXES[first..]).take_while(|(_, other)| **other == prefix);
-    candidates.map(|(command, _)| command).find(|command| command.name == name)
+    candidates.map(|(command, _)| command).find(|command| command.name.as_bytes() == name)
 }
 
 /// Returns the first eight bytes of a name as a number that sorts as the name does.
-const fn name_prefix(name: &str) -> u64 {
+const fn name_prefix(name: &[u8]) -> u64 {
     let (mut prefix, mut at) = (0, 0);
     while at < name.len() && at < 8 {
-        prefix |= (name.as_bytes()[at] as u64) << (56 - 8 * at);
+        prefix |= (name[at] as u64) << (56 - 8 * at);
         at += 1;
     }
     prefix
