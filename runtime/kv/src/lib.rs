@@ -382,6 +382,11 @@ impl Command {
         }
     }
 
+    /// Returns the number of commands that this one carries. A transaction or a pipeline has several.
+    pub fn command_count(&self) -> usize {
+        self.operations().map_or(1, |all| all.commands().len().max(1))
+    }
+
     /// Returns the Redis operations of a read or write, if it consists of them.
     #[inline]
     pub fn operations(&self) -> Option<&Operations> {
@@ -484,6 +489,11 @@ impl Write {
             Write::Standby(write) => change::packed_bytes(write),
             _ => 0,
         }
+    }
+
+    /// Returns the number of commands that the write carries. A transaction or a pipeline has several.
+    pub fn command_count(&self) -> usize {
+        if let Write::Operations(all) = self { all.commands().len().max(1) } else { 1 }
     }
 
     /// Returns the size of the write's variable-length parts, which are its key and its value.

@@ -24,15 +24,15 @@ pub fn transferred(bytes: usize) {
     BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
 }
 
-/// Counts one operation on `slot`.
-pub fn used(slot: SlotId) {
-    BY_SLOT[usize::from(slot.0)].fetch_add(1, Ordering::Relaxed);
+/// Counts operations on `slot`.
+pub fn used(slot: SlotId, operations: usize) {
+    BY_SLOT[usize::from(slot.0)].fetch_add(operations as _, Ordering::Relaxed);
 }
 
 /// Counts one operation on each slot.
 pub fn count_slot_operations(slots: &[SlotId]) {
     dkc_base::prefetch::atomics(slots.iter().map(|slot| &BY_SLOT[usize::from(slot.0)]));
-    slots.iter().copied().for_each(used);
+    slots.iter().for_each(|slot| used(*slot, 1));
 }
 
 /// Counts one refused request.

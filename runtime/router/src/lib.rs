@@ -394,7 +394,7 @@ impl Router {
         admit: Option<Arc<dyn AdmitValue>>,
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
         let batch = ReplyBatch::new(calls.len(), admit);
-        self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
+        self.count_commands(calls.iter().map(|call| &call.command));
         let successor = self.shared.successor();
         let shared = successor.as_ref().unwrap_or(&self.shared);
         let send_alone = |(index, call)| InFlightCommand::begin(shared, call, started, batch.clone(), index);
@@ -421,9 +421,14 @@ impl Router {
         admit: Option<Arc<dyn AdmitValue>>,
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
         let batch = ReplyBatch::new(commands.len(), admit);
-        self.shared.operations.fetch_add(commands.len() as u64, Ordering::Relaxed);
+        self.count_commands(commands.iter());
         InFlightCommand::begin_run(&self.current(), commands, &batch);
         batch::all_done(batch)
+    }
+
+    fn count_commands<'c>(&self, commands: impl Iterator<Item = &'c Command>) {
+        let count: usize = commands.map(Command::command_count).sum();
+        self.shared.operations.fetch_add(count as u64, Ordering::Relaxed);
     }
 
     /// Returns the current mapping of keys to tablets, or `None` while there is no ring map.

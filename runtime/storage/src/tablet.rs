@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use dkc_base::ids::GroupId;
+use dkc_base::ids::{GroupId, Namespace};
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
-use dkc_kv::{Capability, Key};
+use dkc_kv::Capability;
 use dkc_platform::blocking::{LongRwLock, LongWriteGuard};
 use dkc_tablet::rows::{KIND_DATA, set_data_row};
 use dkc_tablet::{Changes, Rows};
@@ -482,10 +482,10 @@ impl TabletStore {
 
     /// Loads the data rows of recently written keys into the processor's cache, which is faster than waiting
     /// for each in turn.
-    pub fn touch_keys<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+    pub fn touch_keys<'k>(&self, keys: impl Iterator<Item = (&'k Namespace, &'k [u8])>) {
         let (mut row, mut hashes) = (Vec::new(), Vec::with_capacity(keys.size_hint().1.unwrap_or(0)));
-        for key in keys {
-            set_data_row(key, &mut row);
+        for (namespace, key) in keys {
+            set_data_row(namespace, key, &mut row);
             hashes.push(HashedRow::new(&row).hash);
         }
         let state = self.read();

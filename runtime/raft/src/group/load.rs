@@ -11,9 +11,9 @@ pub struct OperationCounts {
 }
 
 impl OperationCounts {
-    pub fn count(&self, is_upper: bool) {
+    pub fn count(&self, is_upper: bool, operations: usize) {
         let half = if is_upper { &self.upper } else { &self.lower };
-        half.fetch_add(1, Ordering::Relaxed);
+        half.fetch_add(operations as u64, Ordering::Relaxed);
     }
 
     /// Counts several operations in each half.

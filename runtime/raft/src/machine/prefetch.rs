@@ -46,8 +46,21 @@ fn data_rows_of_batch(batch: &Batch) -> Vec<Vec<u8>> {
 
 impl Machine {
     /// Loads the data rows of keys into the processor's cache, if there are enough of them to gain from it.
-    pub(super) fn touch_keys<'a>(&self, keys: impl Iterator<Item = Option<&'a Key>>) {
-        if keys.size_hint().0 >= *TOUCHED_KEYS.start() {
+    /// Each request has its first key, and its operations if it consists of them.
+    pub(super) fn touch_keys<'a>(
+        &self,
+        requests: impl Iterator<Item = (Option<&'a Key>, &'a [Operation])> + Clone,
+    ) {
+        let keys = requests.filter_map(|(first, operations)| {
+            let Key { namespace, bytes } = first?;
+            let later = operations.array_windows().filter(|[last, next]| last.key != next.key);
+            Some(
+                std::iter::once(bytes)
+                    .chain(later.map(|[_, next]| &next.key))
+                    .map(move |key| (namespace, &key[..])),
+            )
+        });
+        if keys.clone().flatten().nth(*TOUCHED_KEYS.start() - 1).is_some() {
             self.store.touch_keys(keys.flatten().take(*TOUCHED_KEYS.end()));
         }
     }

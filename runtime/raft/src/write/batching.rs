@@ -4,7 +4,7 @@
 //! are likely to arrive soon. That is the case while an entry is in flight, and briefly afterwards, when the
 //! clients that were just answered send their next writes.
 //!
-//! The pacer counts a run as one write (see [`count_requests`]).
+//! The pacer counts a run or a transaction as one write (see [`count_requests`]).
 //!
 //! *Invariant:* while no entry is in flight, a write waits at most [`LINGER`].
 

@@ -58,7 +58,7 @@ use crate::tuning::Tuning;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types, is_established};
 use crate::write_budget::WriteReservation;
 
-/// The maximum number of writes in one entry. Readers wait while an entry is applied, so it must stay small.
+/// The most commands in one entry, unless one request has more. Readers wait while an entry is applied, so it must stay small.
 const BATCH_ITEMS_MAX: usize = 4096;
 /// A larger write is not tried before its entry, because a trial with an effect would copy its value.
 const TRIED_WRITE_MAX_BYTES: usize = 64 * 1024;
@@ -84,7 +84,7 @@ pub enum ProposeError {
 }
 
 fn count_for_pacing(waiting: &[AdmittedWrite]) -> usize {
-    batching::count_requests(waiting.iter().map(|queued| 1 + queued.followers.len()))
+    batching::count_requests(waiting.iter().map(AdmittedWrite::command_count))
 }
 
 /// The state of a tablet's proposing task.
@@ -386,6 +386,7 @@ impl Proposer {
         let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
+        let commands: usize = batch.items.iter().map(|item| item.write.command_count()).sum();
         let records = usize::from(batch.items.iter().any(|item| leaves_transaction_record(&item.write)));
         self.lock_signals.entries.fetch_add(records, Ordering::SeqCst);
         let applied = match self.read_check.confirm(unlogged).await {
@@ -398,7 +399,7 @@ impl Proposer {
         self.lock_signals.entries.fetch_sub(records, Ordering::SeqCst);
         let answers: Vec<Answer> = match applied {
             Ok(ApplyOutcome::Batch(outcomes)) if outcomes.len() == count => {
-                self.latency.record(started.elapsed(), count as u64);
+                self.latency.record(started.elapsed(), commands as u64);
                 // The tablet reports `NotHere` for the writes at the end that exceeded the entry's memory
                 // budget. If it took any earlier write, all trailing `NotHere` outcomes become `Busy`, so
                 // that their senders retry.
@@ -588,7 +589,7 @@ fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> (Batch, Pen
 fn count_fitting(waiting: &[AdmittedWrite]) -> usize {
     let (mut count, mut items, mut bytes) = (0, 0, 0);
     for queued in waiting {
-        items += 1 + queued.followers.len();
+        items += queued.command_count();
         bytes += queued.reserved_bytes();
         let exceeds_limits = items > BATCH_ITEMS_MAX || bytes > BATCH_BYTES_MAX;
         if count > 0 && (exceeds_limits || queued.write.epoch != waiting[0].write.epoch) {

@@ -40,6 +40,11 @@ impl AdmittedWrite {
         self.all().map(|queued| queued.reservation.bytes).sum()
     }
 
+    /// Returns the number of commands in the write and the rest of its run.
+    pub(super) fn command_count(&self) -> usize {
+        self.all().map(|queued| queued.write.item.write.command_count()).sum()
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &AdmittedWrite> {
         std::iter::once(self).chain(&self.followers)
     }

@@ -95,7 +95,12 @@ impl Requests {
         self.reads.fetch_add(count as u64, Ordering::Relaxed);
     }
 
-    /// Returns the number of writes accepted since this process started.
+    fn count_write(&self, write: &Write) {
+        self.writes.fetch_add(write.command_count() as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the number of writes accepted since this process started. Each command of a transaction that
+    /// writes counts as one.
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
@@ -204,7 +209,7 @@ impl Requests {
                 Err(_) => break,
             }
         }
-        self.writes.fetch_add(items.len() as u64, Ordering::Relaxed);
+        items.iter().for_each(|item| self.count_write(&item.write));
         let (until, responds) = (request_deadline(timeout_ms), responds(items.len()));
         let responds = responds.map(|respond| respond.accepting_no_entry(accepts_no_entry(connection)));
         let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
@@ -322,7 +327,7 @@ impl Requests {
                 if let Some(answer) = self.lacks_space(&group, &write) {
                     return respond.send(answer);
                 }
-                self.writes.fetch_add(1, Ordering::Relaxed);
+                self.count_write(&write);
                 let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, .. } =
                     request;
                 let item = Item { session, sequence, answered_below, is_retry, write };
@@ -351,7 +356,7 @@ impl Requests {
             if let Some(answer) = self.lacks_space(&group, write).filter(|_| may_add) {
                 return respond.send(answer);
             }
-            self.writes.fetch_add(1, Ordering::Relaxed);
+            self.count_write(write);
         }
         self.coordinator.begin(group, request, until, respond);
     }
@@ -428,8 +433,8 @@ impl Requests {
                 return Err(self.not_here());
             }
             if let Some(group) = group {
-                dkc_platform::activity::used(slot);
-                group.operations.count(middle.is_some_and(|middle| slot >= middle));
+                dkc_platform::activity::used(slot, command.command_count());
+                group.operations.count(middle.is_some_and(|middle| slot >= middle), command.command_count());
             }
         }
         Ok(())
