@@ -10,6 +10,8 @@ use dkc_platform::clock::of_servers;
 pub(crate) struct CommandTarget {
     pub key: Option<Key>,
     pub is_write: bool,
+    /// The size of a write's keys and values. It is 0 for a read.
+    pub payload_bytes: usize,
     /// How to fetch the reply if only its size has arrived. `None` if it cannot be fetched again, in which
     /// case the server is asked for the whole reply at once.
     pub fetch: Option<Fetch>,

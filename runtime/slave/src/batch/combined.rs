@@ -1,5 +1,6 @@
 //! Combines consecutive commands of a pipeline into one transaction, and divides its reply among them. They
-//! then keep their order across tablets, and share their round trips.
+//! then keep their order across tablets, and share their round trips. In one slot, they also share one retry
+//! record, one admission check and one reply.
 
 use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, KeyAct, SetAnswer, StringAct};
@@ -11,12 +12,12 @@ const PAYLOAD_MAX_BYTES: usize = 1024 * 1024;
 /// More reads than this, before the first write or after the last one, cost less in a frame of their own.
 const OUTER_READS_MAX: usize = 4;
 
-/// Returns how many of the first commands fit into one transaction.
-pub(crate) fn count_fitting<'c>(commands: impl Iterator<Item = &'c Command>) -> usize {
+/// Returns how many of the first commands fit into one transaction. Each comes with the size of its payload.
+pub(crate) fn count_fitting<'c>(commands: impl Iterator<Item = (&'c Command, usize)>) -> usize {
     let (mut operations, mut bytes, mut namespace) = (0, 0, None);
-    let fits = |command: &&'c Command| {
-        operations += command.operations().map_or(1, |all| all.all.len());
-        bytes += if let Command::Write(write) = command { write.payload_bytes() } else { 0 };
+    let fits = |(command, payload_bytes): &(&'c Command, usize)| {
+        operations += command.command_count();
+        bytes += payload_bytes;
         operations <= OPERATIONS_MAX
             && bytes <= PAYLOAD_MAX_BYTES
             && *namespace.get_or_insert(command.namespace()) == command.namespace()
@@ -25,18 +26,24 @@ pub(crate) fn count_fitting<'c>(commands: impl Iterator<Item = &'c Command>) -> 
     commands.take_while(fits).count()
 }
 
-/// Returns how many of the first commands make one transaction of reads and writes in a one-slot namespace,
-/// or 0. A replica keeps one reply for it, whereas a run has one for each command.
-pub(crate) fn count_mixed<'c>(commands: impl Iterator<Item = &'c Command> + Clone) -> usize {
-    if commands.clone().next().is_none_or(|first| first.namespace().tag_hash().is_none()) {
+/// Returns how many of the first commands make one transaction in a one-slot namespace, or 0. It has all the
+/// writes, because any others would need a second log entry. Reads join it only with `may_log_reads`.
+pub(crate) fn count_in_one_slot<'c>(
+    commands: impl Iterator<Item = (&'c Command, usize)> + Clone,
+    may_log_reads: bool,
+) -> usize {
+    if commands.clone().next().is_none_or(|(first, _)| first.namespace().tag_hash().is_none()) {
         return 0;
     }
-    let count = count_fitting(commands.clone());
-    let is_write = |(_, command): &(usize, &Command)| matches!(command, Command::Write(_));
-    let writes = || commands.clone().take(count).enumerate().filter(is_write).map(|(place, _)| place);
+    let is_write = |(_, (command, _)): &(usize, (&Command, usize))| matches!(command, Command::Write(_));
+    let writes = || commands.clone().enumerate().filter(is_write).map(|(place, _)| place);
     let (Some(first), Some(last)) = (writes().next(), writes().last()) else { return 0 };
-    let count = if count - last - 1 <= OUTER_READS_MAX { count } else { last + 1 };
-    if first <= OUTER_READS_MAX && writes().count() < count { count } else { 0 }
+    let is_cheap = if may_log_reads { first <= OUTER_READS_MAX } else { writes().count() == last + 1 };
+    let fitting = if is_cheap { count_fitting(commands.clone()) } else { 0 };
+    let takes_last_reads =
+        may_log_reads && fitting == commands.count() && fitting <= last + 1 + OUTER_READS_MAX;
+    let count = if takes_last_reads { fitting } else { last + 1 };
+    if (2..=fitting).contains(&count) { count } else { 0 }
 }
 
 /// Returns whether the command means the same in a transaction across slots, and needs no evaluation there.

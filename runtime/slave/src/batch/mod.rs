@@ -145,6 +145,14 @@ impl<P: Protocol> PipelineBatch<P> {
         }
     }
 
+    /// Makes room for this many requests of one command each.
+    pub fn reserve(&mut self, requests: usize) {
+        self.calls.reserve(requests);
+        self.touched.reserve(requests);
+        self.roles.reserve(requests);
+        self.answers.reserve(requests);
+    }
+
     pub fn is_full(&self) -> bool {
         self.answers.len() >= REQUESTS_MAX
             || self.free_capacity() == 0
@@ -211,10 +219,8 @@ impl<P: Protocol> PipelineBatch<P> {
         touched.is_write = role.is_write();
         self.has_reads_only &= !role.is_write();
         self.leaves_messages |= P::leaves_messages(answer);
-        if let Command::Write(write) = &command {
-            self.has_writes = true;
-            self.written_bytes += write.payload_bytes();
-        }
+        self.has_writes |= matches!(command, Command::Write(_));
+        self.written_bytes += touched.payload_bytes;
         let reply_is_bounded = touched.fetch.is_some();
         self.touched.push(touched);
         self.roles.push(role);
@@ -415,5 +421,15 @@ fn target_of(command: &Command) -> CommandTarget {
         Command::Write(write) => (true, fallback_write(write).map(Box::new)),
         Command::Read(_) => (false, None),
     };
-    CommandTarget { key: command.key().cloned(), is_write, fetch, substitute }
+    CommandTarget {
+        key: command.key().cloned(),
+        is_write,
+        payload_bytes: payload_bytes(command),
+        fetch,
+        substitute,
+    }
+}
+
+fn payload_bytes(command: &Command) -> usize {
+    if let Command::Write(write) = command { write.payload_bytes() } else { 0 }
 }

@@ -9,7 +9,7 @@ use dkc_kv::Command;
 use dkc_router::Router;
 
 use super::order::{Role, may_publish_at_once};
-use super::{PipelineBatch, combined};
+use super::{PipelineBatch, combined, payload_bytes};
 use crate::protocol::Protocol;
 
 impl<P: Protocol> PipelineBatch<P> {
@@ -39,8 +39,9 @@ impl<P: Protocol> PipelineBatch<P> {
 
     /// Returns whether the batch's reads are cheaper in one transaction with this write than on their own.
     fn may_log_reads_with(&self, write: &Command) -> bool {
-        let commands = self.calls.iter().map(|call| &call.command).chain([write]);
-        self.expects_small_values && combined::count_mixed(commands) > self.calls.len()
+        let commands =
+            self.calls.iter().map(|call| (&call.command, 0)).chain([(write, payload_bytes(write))]);
+        self.expects_small_values && combined::count_in_one_slot(commands, true) > 0
     }
 
     /// Returns the positions of all commands as one sequence, or as one for each tablet if only the commands

@@ -7,7 +7,8 @@
 //! | up to the last write | a run | a transaction (`batch/combined.rs`) |
 //! | the reads after it | one frame of reads | a read-only transaction |
 //!
-//! In a one-slot namespace, writes and the reads of small values among them are one transaction instead.
+//! In a one-slot namespace, the writes and the reads of small values among them are one transaction instead of
+//! a run, unless a command cannot be part of one.
 //!
 //! *Invariant (O2):* successful commands take effect in the order in which the client sent them. A command
 //! that ends in `UNKNOWN` may still take effect after later commands.
@@ -58,9 +59,9 @@ impl<P: Protocol> Execution<'_, '_, P> {
             {
                 Some(_)
                     if uncombined == 0
-                        && let mixed @ 1.. = self.count_mixed(&rest) =>
+                        && let count @ 1.. = self.count_in_one_slot(&rest) =>
                 {
-                    Box::pin(self.as_transaction(&rest[..mixed])).await
+                    Box::pin(self.as_transaction(&rest[..count])).await
                 }
                 Some(last) => self.next_writes(&rest[..=last], uncombined == 0).await,
                 None => self.next_reads(&rest, uncombined == 0).await,
@@ -163,6 +164,8 @@ impl<P: Protocol> Execution<'_, '_, P> {
             self.note_writes(positions);
             outcomes.remove(0)
         };
+        let is_writing_one_slot = commands[0].namespace().tag_hash().is_some()
+            && commands.iter().all(|command| matches!(command, Command::Write(_)));
         let error_of = |command: &&Command, error: &RouteError| match (command, error.clone()) {
             (Command::Read(_), RouteError::Unknown { after_ms, why }) => {
                 RouteError::Unreachable { after_ms, why }
@@ -179,7 +182,8 @@ impl<P: Protocol> Execution<'_, '_, P> {
                 Ok(combined::replies(&commands, reply).ok_or(Setback::Refused)?.into_iter().map(Ok).collect())
             }
             Err(RouteError::Refused(_)) => Err(Setback::Refused),
-            Err(RouteError::Unreachable { .. }) => Err(Setback::Unreachable),
+            // In one slot, the first write would wait for the same tablet again, and fail with all the others.
+            Err(RouteError::Unreachable { .. }) if !is_writing_one_slot => Err(Setback::Unreachable),
             Err(error) => Ok(commands.iter().map(|command| Err(error_of(command, &error))).collect()),
         }
     }
@@ -214,13 +218,20 @@ impl<P: Protocol> Execution<'_, '_, P> {
         &self.calls[place].command
     }
 
-    fn count_fitting(&self, positions: &[usize]) -> usize {
-        combined::count_fitting(positions.iter().map(|place| self.command(*place)))
+    /// Returns the commands with the sizes of their payloads.
+    fn sized(&self, positions: &[usize]) -> impl Iterator<Item = (&Command, usize)> + Clone {
+        positions.iter().map(|place| match self.command(*place) {
+            read @ Command::Read(_) => (read, 0),
+            write @ Command::Write(_) => (write, self.batch.target_at(*place).payload_bytes),
+        })
     }
 
-    fn count_mixed(&self, positions: &[usize]) -> usize {
-        let commands = positions.iter().map(|place| self.command(*place));
-        if self.batch.expects_small_values { combined::count_mixed(commands) } else { 0 }
+    fn count_fitting(&self, positions: &[usize]) -> usize {
+        combined::count_fitting(self.sized(positions))
+    }
+
+    fn count_in_one_slot(&self, positions: &[usize]) -> usize {
+        combined::count_in_one_slot(self.sized(positions), self.batch.expects_small_values)
     }
 
     /// Cuts the commands at each change of tablet. A command across slots stands alone.

@@ -26,12 +26,15 @@ pub(super) async fn execute<P: Protocol>(
     connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
     calls: Vec<Call>,
-    plan: Plan,
+    mut plan: Plan,
 ) -> Vec<Outcome> {
     let mut outcomes = vec![Ok(Reply::NotFound); calls.len()];
     let execution = Execution { connection, batch, calls, admit: connection.share.clone() };
     if plan.sequences.is_empty() {
         execution.lanes(&plan, &mut outcomes).await;
+    } else if let [sequence] = &mut plan.sequences[..] {
+        let done = execution.in_order(std::mem::take(sequence)).await;
+        done.into_iter().for_each(|(place, outcome)| outcomes[place] = outcome);
     } else {
         let sequences = plan.sequences.into_iter().map(|sequence| execution.in_order(sequence));
         let done = futures::future::join_all(sequences).await;

@@ -90,6 +90,7 @@ pub(super) async fn serve<P: Protocol>(
         held: None,
         failed_multi_get: None,
         window: Window::default(),
+        last_batch_length: 0,
         skipped: None,
         names_generation: 0,
     };
@@ -129,13 +130,6 @@ fn only_reads<P: Protocol>(request: &Request<P>) -> bool {
         }
 }
 
-fn request_bytes(call: &Call) -> usize {
-    match &call.command {
-        Command::Write(write) => write.payload_bytes(),
-        Command::Read(_) => 0,
-    }
-}
-
 pub(super) struct Connection<'a, P: Protocol> {
     socket: Socket,
     pub service: &'a Service<P>,
@@ -152,6 +146,8 @@ pub(super) struct Connection<'a, P: Protocol> {
     /// The start of the held multi-get's deadline, if its direct attempt has failed (see `multi_get.rs`).
     failed_multi_get: Option<tokio::time::Instant>,
     window: Window,
+    /// The number of commands in the last batch, which the next one will probably have too.
+    last_batch_length: usize,
     /// The number of errors that the client must still receive for skipped requests. Set once the pipeline
     /// was too long to buffer (see `sending.rs`).
     skipped: Option<usize>,
@@ -203,6 +199,9 @@ impl<P: Protocol> Connection<'_, P> {
         batch.is_sequence = P::KEEPS_ORDER && !self.service.read_cache.may_be_stale();
         batch.has_seen_large_values = self.window.has_seen_large_values();
         batch.expects_small_values = self.window.expects_small_values();
+        if !self.input.is_empty() {
+            batch.reserve(self.last_batch_length);
+        }
         let (mut next, mut read_ahead) = (self.fill(&mut batch), ReadAhead::default());
         while let Next::Read(bytes_min) = next
             && batch.has_writes()
@@ -215,6 +214,7 @@ impl<P: Protocol> Connection<'_, P> {
         {
             next = Next::Alone(request);
         }
+        self.last_batch_length = batch.targets().len();
         if let Next::MultiGet = next {
             self.get_directly().await;
         } else if batch.has_dependencies() {
@@ -327,7 +327,7 @@ impl<P: Protocol> Connection<'_, P> {
         let has_plan = plan.is_some();
         let (started, mut sizes): (_, Vec<usize>) = (
             self.failed_multi_get.map_or_else(Instant::now, Into::into),
-            calls.iter().map(request_bytes).collect(),
+            batch.targets().iter().map(|target| target.payload_bytes).collect(),
         );
         let mut outcomes = if calls.is_empty() {
             Vec::new()

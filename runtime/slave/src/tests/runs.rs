@@ -158,10 +158,11 @@ async fn send_partly_refused_stores(cache: Option<PairCache>) -> (String, String
     let (store, stored) = (Store::default(), Arc::new(Mutex::new(String::new())));
     let recorder = stored.clone();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        // This also refuses the transaction into which the slave combines the stores.
+        if format!("{:?}", request.command).contains("refused") {
+            return Act::Answer(Answer::Refused("no".into()));
+        }
         if let Command::Write(Write::Store { value, .. }) = &request.command {
-            if value.starts_with(b"refused") {
-                return Act::Answer(Answer::Refused("no".into()));
-            }
             recorder.lock().push_str(&String::from_utf8_lossy(value));
         }
         store.carry_out(request, tablet)
