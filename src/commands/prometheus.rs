@@ -88,10 +88,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             PUBLIC_MODE,
         ));
         let saved = std::fs::read(args.to.join(token_file(&name))).unwrap_or_default();
-        let saved = dkc_base::saved_text::plain(saved);
+        let saved = dkc_base::saved_text::decode_lossy(&saved);
         match token {
             Some(NewPassword(token)) => files.push((token_file(&name), token + "\n", SECRET_MODE)),
-            None if digest.is_of(saved.trim_ascii()) => {}
+            None if digest.is_of(saved.trim_ascii().as_bytes()) => {}
             None => notes.push(format!(
                 "the token of {name} is not in {}: keep the {} that Prometheus has, or add --new-token",
                 args.to.display(),

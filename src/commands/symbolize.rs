@@ -61,7 +61,7 @@ fn read(file: Option<&Path>) -> std::io::Result<String> {
         Some(file) => std::fs::File::open(file)?.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?,
         None => std::io::stdin().take(LOG_BYTES_MAX).read_to_end(&mut bytes)?,
     };
-    Ok(String::from_utf8_lossy(&dkc_base::saved_text::plain(bytes)).into_owned())
+    Ok(dkc_base::saved_text::decode_lossy(&bytes))
 }
 
 /// Returns the text with its addresses resolved. If the report names a program that `is_known` rejects,

@@ -63,15 +63,19 @@ fn from_file(file: &Path) -> Result<Secret, CommandError> {
     let read = dkc_platform::secrets::read_file(file, PASSPHRASE_MAX_BYTES);
     let plain = Zeroizing::new(read.map_err(|error| file_error(file, error.to_string()))?);
     let reason = format!("its first line must be text of 1 to {PASSPHRASE_MAX_BYTES} bytes");
-    first_line(&plain).ok_or_else(|| file_error(file, reason))
+    let line =
+        first_line(plain.as_bytes()).filter(|line| !line.reveal().contains(char::REPLACEMENT_CHARACTER));
+    line.ok_or_else(|| file_error(file, reason))
 }
 
 /// Returns the passphrase in a file, and also the raw first line if that differs. Earlier releases treated a
 /// byte-order mark as part of the passphrase.
 fn from_file_to_open(file: &Path) -> Result<Vec<Secret>, CommandError> {
-    let mut secrets = vec![from_file(file)?];
-    secrets.extend(first_line(&read(file)?).filter(|earlier| *earlier != secrets[0]));
-    Ok(secrets)
+    match (from_file(file), first_line(&read(file)?)) {
+        (Ok(shown), Some(raw)) if raw != shown => Ok(vec![shown, raw]),
+        (Ok(only), _) | (Err(_), Some(only)) => Ok(vec![only]),
+        (Err(error), None) => Err(error),
+    }
 }
 
 fn file_error(file: &Path, cause: String) -> CommandError {

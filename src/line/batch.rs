@@ -12,7 +12,7 @@ use std::io::Read;
 use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 
-use dkc_base::saved_text;
+use dkc_base::saved_text::{self, NotText};
 
 use crate::errors::{CommandError, Exit, codes};
 use crate::execution::session::Session;
@@ -38,10 +38,10 @@ impl Source {
         }
     }
 
-    fn read(&self) -> Result<Vec<u8>, CommandError> {
+    fn read(&self) -> Result<Part, CommandError> {
         let mut bytes = Vec::new();
         let read = match self {
-            Source::Text(words) => return Ok(words.clone().into_bytes()),
+            Source::Text(words) => return Ok(Ok(words.clone())),
             Source::Standard => std::io::stdin().lock().take(BATCH_MAX_BYTES + 1).read_to_end(&mut bytes),
             Source::File(path) => std::fs::File::open(path)
                 .and_then(|file| file.take(BATCH_MAX_BYTES + 1).read_to_end(&mut bytes)),
@@ -50,7 +50,7 @@ impl Source {
         if bytes.len() as u64 > BATCH_MAX_BYTES {
             Err(self.unreadable(format!("more than {BATCH_MAX_BYTES} bytes")))
         } else {
-            Ok(saved_text::plain(bytes))
+            Ok(saved_text::decode(&bytes))
         }
     }
 
@@ -60,13 +60,16 @@ impl Source {
     }
 }
 
+/// The text of a batch, or of the commands that have arrived through a pipe.
+type Part = Result<String, NotText>;
+
 /// Runs a batch to its end or to the first command that fails.
 pub async fn run(session: &mut Session, source: Source) -> Exit {
     let pipe = if matches!(source, Source::Standard) { pipe::Pipe::of_standard_input() } else { None };
     let result = match pipe {
         Some(pipe) => run_piped(session, &source, pipe).await,
         None => match source.read() {
-            Ok(bytes) => Ok(run_part(session, &source, &bytes, 0).await.break_value().unwrap_or(Exit::Done)),
+            Ok(part) => Ok(run_part(session, &source, &part, 0).await.break_value().unwrap_or(Exit::Done)),
             Err(error) => Err(error),
         },
     };
@@ -91,14 +94,14 @@ async fn run_piped(
         if let ControlFlow::Break(exit) = run_part(session, source, &part, lines).await {
             return Ok(exit);
         }
-        lines += part.iter().filter(|byte| **byte == b'\n').count();
+        lines += part.map_or(0, |text| text.matches('\n').count());
     }
 }
 
 /// Checks and runs the commands that follow `lines` earlier lines. Breaks at a failure and at `quit`.
-async fn run_part(session: &mut Session, source: &Source, bytes: &[u8], lines: usize) -> ControlFlow<Exit> {
+async fn run_part(session: &mut Session, source: &Source, part: &Part, lines: usize) -> ControlFlow<Exit> {
     let context = session.context();
-    let found = statements(bytes, matches!(source, Source::Text(_)), &|words| {
+    let found = statements_of_part(part, matches!(source, Source::Text(_)), &|words| {
         grammar::read(words, &context).ok()?.pop()
     });
     let place = |statement: &Statement| format!("{}:{}: stopped here", source.name(), lines + statement.line);
@@ -148,19 +151,31 @@ pub struct Statement {
 /// Returns the full form of a line's words, or `None` if they are no valid command.
 pub type FullForm<'f> = &'f dyn Fn(&[String]) -> Option<Vec<String>>;
 
+fn statements_of_part(part: &Part, has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
+    match part {
+        Ok(text) => statements(text, has_semicolons, full_form),
+        Err(NotText { line, byte }) => {
+            vec![bad_line(*line, format!("the line is not valid UTF-8 at byte {byte}"))]
+        }
+    }
+}
+
+fn bad_line(line: usize, reason: String) -> Statement {
+    let error = CommandError::new(&codes::BAD_LINE, reason).now("the line was not executed");
+    Statement { line, words: Err(error), text: String::new() }
+}
+
 /// Splits a text into commands. A trailing `\` or an open quote continues a command on the next line, and `#`
 /// begins a comment. With `has_semicolons`, `;` also separates commands.
-pub fn statements(bytes: &[u8], has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
+pub fn statements(all: &str, has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
     let mut found = Vec::new();
     let (mut pending, mut scan, mut first_line) = (String::new(), Scan::default(), 1);
-    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        let mut text = match line_text(line, pending.len()) {
-            Ok(text) => text,
-            Err(error) => {
-                found.push(Statement { line: index + 1, words: Err(error), text: String::new() });
-                return found;
-            }
-        };
+    for (index, line) in all.split('\n').enumerate() {
+        if line.len() + pending.len() > LINE_MAX_BYTES {
+            found.push(bad_line(index + 1, format!("the line is longer than {LINE_MAX_BYTES} bytes")));
+            return found;
+        }
+        let mut text = line.strip_suffix('\r').unwrap_or(line);
         if pending.is_empty() {
             (scan, first_line) = (Scan::default(), index + 1);
             text = lost_words::without_remark(text, has_semicolons, full_form);
@@ -182,26 +197,6 @@ pub fn statements(bytes: &[u8], has_semicolons: bool, full_form: FullForm<'_>) -
     }
     found.extend(statements_of(first_line, &pending, has_semicolons, full_form));
     found
-}
-
-/// Decodes a line, or fails if it is too long or not UTF-8. `before` is the length of the command's earlier
-/// lines, in bytes.
-pub fn line_text(line: &[u8], before: usize) -> Result<&str, CommandError> {
-    if line.len() + before > LINE_MAX_BYTES {
-        return Err(CommandError::new(
-            &codes::BAD_LINE,
-            format!("the line is longer than {LINE_MAX_BYTES} bytes"),
-        )
-        .now("the line was not executed"));
-    }
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
-    std::str::from_utf8(line).map_err(|e| {
-        CommandError::new(
-            &codes::BAD_LINE,
-            format!("the line is not valid UTF-8 at byte {}", e.valid_up_to() + 1),
-        )
-        .now("the line was not executed")
-    })
 }
 
 fn statements_of(line: usize, text: &str, has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
@@ -369,7 +364,9 @@ mod tests {
     use super::*;
 
     pub fn read(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
-        statements(bytes, has_semicolons, &|words| grammar::read(words, &Context::default()).ok()?.pop())
+        statements_of_part(&saved_text::decode(bytes), has_semicolons, &|words| {
+            grammar::read(words, &Context::default()).ok()?.pop()
+        })
     }
 
     fn check(text: &str, has_semicolons: bool, want: &[(usize, &[&str])]) {

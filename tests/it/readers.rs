@@ -75,19 +75,19 @@ fn has_unconverted_read(text: &str) -> bool {
     let text = text.replace("::File::", " File::").replace("(File::", " File::");
     let lines: Vec<&str> = text.lines().collect();
     (0..lines.len()).filter(|at| RAW_READS.iter().any(|read| lines[*at].contains(read))).any(|at| {
-        !lines[at..].iter().take(LINES_TO_CONVERSION_MAX).any(|line| line.contains("saved_text::plain"))
+        !lines[at..].iter().take(LINES_TO_CONVERSION_MAX).any(|line| line.contains("saved_text::decode"))
     })
 }
 
 #[test]
 fn text_files_and_variables_are_read_as_people_save_them() {
     assert!(has_unconverted_read("std::fs::File::open(path)"));
-    assert!(!has_unconverted_read("fs::read(path).map(saved_text::plain)"));
+    assert!(!has_unconverted_read("fs::read(path).map(|bytes| saved_text::decode(&bytes))"));
     let (_, trimmed) = sources(Path::new("src/line/environment.rs")).remove(0);
     let mut faults = Vec::new();
     for (path, text) in FOLDERS.iter().flat_map(|folder| sources(Path::new(folder))) {
         if has_unconverted_read(&text) && !EXEMPT.iter().any(|exempt| path.starts_with(exempt)) {
-            faults.push(format!("{}: use saved_text::plain, or add the file to EXEMPT", path.display()));
+            faults.push(format!("{}: use saved_text::decode, or add the file to EXEMPT", path.display()));
         }
         for rest in
             ["env::var(\"", "env::var_os(\"", " env = \""].iter().flat_map(|read| text.split(read).skip(1))

@@ -59,15 +59,17 @@ pub fn read_recipients(path: &Path) -> Result<Vec<String>, ArchiveError> {
 fn read_key_file(path: &Path, shown: &Path) -> Result<Zeroizing<String>, ArchiveError> {
     let bad = |reason: &str| ArchiveError::BadKeys { path: shown.into(), why: reason.into() };
     let read = secrets::read_file(path, KEY_FILE_MAX_BYTES as usize);
-    let bytes = Zeroizing::new(read.map_err(|error| bad(&error.to_string()))?);
-    if bytes.len() as u64 > KEY_FILE_MAX_BYTES {
-        return Err(bad("it is too large"));
-    }
-    if bytes.starts_with(AGE_MAGIC) {
+    let text = Zeroizing::new(read.map_err(|error| bad(&error.to_string()))?);
+    if text.as_bytes().starts_with(AGE_MAGIC) {
         return Err(bad("it is encrypted itself: decrypt it with age -d into a private directory"));
     }
-    let text = std::str::from_utf8(&bytes).map_err(|_| bad("it is not text"))?;
-    Ok(Zeroizing::new(text.to_owned()))
+    if text.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(bad("it is not text"));
+    }
+    if text.len() as u64 > KEY_FILE_MAX_BYTES {
+        return Err(bad("it is too large"));
+    }
+    Ok(text)
 }
 
 /// Returns the lines that are neither empty nor comments, with their line numbers.

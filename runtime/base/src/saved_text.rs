@@ -1,34 +1,39 @@
-//! Normalises text files that editors saved with a byte-order mark, in UTF-16, or with CR or CRLF line ends.
+//! Reads text files as editors save them: in UTF-8, or in UTF-16 with a byte-order mark, and with any line
+//! ends.
 
-/// Converts a text to UTF-8 with `\n` line ends and no byte-order mark. Invalid encodings are passed through
-/// for the caller to reject.
-pub fn plain(bytes: Vec<u8>) -> Vec<u8> {
-    let bytes = match &bytes[..] {
-        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes).unwrap_or(bytes),
-        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes).unwrap_or(bytes),
-        [0xef, 0xbb, 0xbf, text @ ..] => text.to_vec(),
-        _ => bytes,
-    };
-    if bytes.contains(&b'\r') { with_line_feeds(&bytes) } else { bytes }
+use std::borrow::Cow;
+
+/// The place of the first bytes that are not text. Both numbers count from 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: not UTF-8 text")]
+pub struct NotText {
+    /// The number of the line.
+    pub line: usize,
+    /// The offset in the line.
+    pub byte: usize,
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Vec<u8>> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let text: Option<String> =
-        char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).map(Result::ok).collect();
-    text.filter(|_| rest.is_empty()).map(String::into_bytes)
-}
-
-fn with_line_feeds(bytes: &[u8]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(bytes.len());
-    for (at, byte) in bytes.iter().enumerate() {
-        match byte {
-            b'\r' if bytes.get(at + 1) == Some(&b'\n') => {}
-            b'\r' => text.push(b'\n'),
-            byte => text.push(*byte),
+/// Returns the text with `\n` line ends and without a byte-order mark.
+pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    let text = with_line_feeds(text);
+    match text.split_once(char::REPLACEMENT_CHARACTER).filter(|_| is_malformed) {
+        Some((valid, _)) => {
+            let last_line = valid.rsplit('\n').next().unwrap_or_default();
+            Err(NotText { line: 1 + valid.matches('\n').count(), byte: 1 + last_line.len() })
         }
+        None => Ok(text),
     }
-    text
+}
+
+/// Like [`decode`], but replaces invalid bytes with U+FFFD. Use it if only a part of the file matters, as in
+/// a log or a certificate with comments.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    with_line_feeds(encoding_rs::UTF_8.decode(bytes).0)
+}
+
+fn with_line_feeds(text: Cow<'_, str>) -> String {
+    if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text.into_owned() }
 }
 
 /// Returns whether a character is a Unicode space that looks like an ASCII space. Web pages, word processors
@@ -56,9 +61,15 @@ mod tests {
             utf16(u16::to_be_bytes, [0xfe, 0xff]),
         ];
         for bytes in saved {
-            assert_eq!(String::from_utf8(plain(bytes.clone())).as_deref(), Ok(text), "{bytes:?}");
+            assert_eq!((decode(&bytes).as_deref(), &*decode_lossy(&bytes)), (Ok(text), text), "{bytes:?}");
         }
-        assert_eq!(plain(vec![0xff, 0xfe, 0x00]), [0xff, 0xfe, 0x00], "half a character");
-        assert_eq!(plain(b"\xff\n".to_vec()), b"\xff\n");
+    }
+
+    #[test]
+    fn invalid_bytes_are_located_or_replaced() {
+        assert_eq!(decode(&[0xff, 0xfe, 0x00]), Err(NotText { line: 1, byte: 1 }), "half a character");
+        assert_eq!(decode(b"a\rb\r\ncaf\xe9\n"), Err(NotText { line: 3, byte: 4 }));
+        assert_eq!(decode_lossy(b"caf\xe9\r\n"), "caf\u{fffd}\n");
+        assert_eq!(decode("\u{fffd}".as_bytes()).as_deref(), Ok("\u{fffd}"));
     }
 }

@@ -33,8 +33,8 @@ pub const START_OVER_FILE: &str = "data/backup/start-over";
 pub const INPUT_FILES: [&str; 3] = [SETTINGS_FILE, SECRETS_FILE, START_OVER_FILE];
 
 /// Returns the digest of the contents of the [`INPUT_FILES`]. A missing file counts as empty.
-pub fn inputs_digest(contents: &[Vec<u8>]) -> String {
-    hex::encode(Sha256::digest(contents.join(&0_u8)))
+pub fn inputs_digest(contents: &[String]) -> String {
+    hex::encode(Sha256::digest(contents.join("\0")))
 }
 
 /// The place, schedule and retention of a backup node's backups.

@@ -5,24 +5,36 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use dkc_base::saved_text;
+use zeroize::Zeroizing;
+
 /// The prefixes of the secrets that can be recognised: tokens, and the private keys of backups.
 pub const PREFIXES: [&str; 2] = [dkc_cluster::token::PREFIX, "AGE-SECRET-KEY-"];
 const HIDDEN_NAME: &str = "the given file (its name is hidden, because it may be the secret itself)";
 
-/// Reads a token, a password or a key as an editor shows it: in UTF-8, without a byte-order mark, and with
-/// `\n` line ends. It reads a bounded amount. The result is longer than `max_bytes` only if the text is.
-pub fn read_text(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
+/// Reads a token or a key as an editor shows it (see [`saved_text::decode_lossy`]). It reads a bounded amount.
+/// The result is longer than `max_bytes` only if the text is.
+pub fn read_text(from: impl Read, max_bytes: usize) -> io::Result<String> {
     // UTF-16 doubles a text, and CRLF can double it again. The rest is for the mark and one more character.
     let limit = 4 * max_bytes + 8;
     // A vector that grows would leave copies of the secret in freed memory.
-    let mut bytes = Vec::with_capacity(limit);
+    let mut bytes = Zeroizing::new(Vec::with_capacity(limit));
     from.take(limit as u64).read_to_end(&mut bytes)?;
-    Ok(dkc_base::saved_text::plain(bytes))
+    Ok(saved_text::decode_lossy(&bytes))
 }
 
 /// Opens a file and reads it with [`read_text`].
-pub fn read_file(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
+pub fn read_file(path: &Path, max_bytes: usize) -> io::Result<String> {
     read_text(File::open(path)?, max_bytes)
+}
+
+/// Reads a password, which is the first line of a file.
+pub fn read_first_line(path: &Path, max_bytes: usize) -> io::Result<String> {
+    let text = Zeroizing::new(read_file(path, max_bytes)?);
+    match text.lines().next().unwrap_or_default() {
+        line if line.contains(char::REPLACEMENT_CHARACTER) => Err(io::Error::other("line 1: not UTF-8 text")),
+        line => Ok(line.to_owned()),
+    }
 }
 
 /// Returns true if the value is evidently a path: the file exists, or one of the directories that it names.
@@ -69,9 +81,20 @@ mod tests {
     fn a_secret_is_read_from_any_encoding_and_an_endless_file_is_truncated() {
         let utf16: Vec<u8> = "\u{feff}secret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for saved in ["\u{feff}secret\r\n".as_bytes(), &utf16[..]] {
-            assert_eq!(read_text(saved, 7).unwrap(), b"secret\n");
+            assert_eq!(read_text(saved, 7).unwrap(), "secret\n");
         }
         assert!((8..100).contains(&read_text(io::repeat(b'x'), 7).unwrap().len()));
+    }
+
+    #[test]
+    fn only_the_first_line_of_a_password_file_must_be_text() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |saved: &[u8]| {
+            std::fs::write(&file, saved).unwrap();
+            read_first_line(file.path(), 100).map_err(|error| error.to_string())
+        };
+        assert_eq!(read(b"secret\r\ncaf\xe9"), Ok("secret".into()));
+        assert_eq!(read(b"caf\xe9\n"), Err("line 1: not UTF-8 text".into()));
     }
 
     #[test]

@@ -191,7 +191,7 @@ impl BackupService {
         let mut contents = Vec::new();
         for file in INPUT_FILES {
             let bytes = tokio::fs::read(self.directory.join(file)).await.unwrap_or_default();
-            contents.push(dkc_base::saved_text::plain(bytes));
+            contents.push(dkc_base::saved_text::decode_lossy(&bytes));
         }
         Some(inputs_digest(&contents))
     }

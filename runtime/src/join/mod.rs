@@ -160,7 +160,7 @@ pub fn read_token(from: &Path) -> Result<JoinToken, JoinError> {
         secrets::read_file(from, TOKEN_TEXT_MAX_BYTES)
     };
     let text = read.map_err(JoinError::file("read", Path::new(&place)))?;
-    JoinToken::decode(&String::from_utf8_lossy(&text)).map_err(|source| JoinError::Token { place, source })
+    JoinToken::decode(&text).map_err(|source| JoinError::Token { place, source })
 }
 
 #[cfg(test)]

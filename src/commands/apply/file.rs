@@ -127,8 +127,7 @@ fn read_spec(path: &Path, logins: &mut NamedLogins) -> Result<(ClusterSpec, Stri
     if bytes.len() > SPEC_MAX_BYTES {
         return Err(invalid(format!("the file is larger than {} MiB", SPEC_MAX_BYTES >> 20)));
     }
-    let text =
-        String::from_utf8(saved_text::plain(bytes)).map_err(|_| invalid("it is not UTF-8 text".into()))?;
+    let text = saved_text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
     Ok((spec::parse_with_names(&text, &name, &mut |word| logins.plain_names(word))?, text))
 }
 

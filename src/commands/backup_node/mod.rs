@@ -148,7 +148,6 @@ fn url_change(
         secrets::read_file(file, URL_FILE_MAX_BYTES).map_err(unreadable)
     };
     let saved = file.map(read).transpose()?;
-    let saved = saved.as_ref().map(|bytes| String::from_utf8_lossy(bytes));
     let word: &str = match (&saved, given) {
         (Some(text), _) => text.trim(),
         (None, Some(given)) => given,

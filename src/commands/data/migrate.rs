@@ -651,12 +651,10 @@ fn options(session: &Session, server: &Server, args: Args) -> Result<Options, Co
 
 /// Reads the first line of a file.
 fn read_password_file(path: &Path) -> Result<String, CommandError> {
-    let bytes = secrets::read_file(path, PASSWORD_FILE_MAX_BYTES)
+    let line = secrets::read_first_line(path, PASSWORD_FILE_MAX_BYTES)
         .map_err(|error| file_error("read", Path::new(&secrets::file_name(path)), &error))?;
-    let text = String::from_utf8_lossy(&bytes);
-    let line = text.lines().next().filter(|line| !line.is_empty());
     let empty = || CommandError::usage(format!("the first line of {} is empty", path.display()));
-    line.map(str::to_owned).ok_or_else(empty)
+    Some(line).filter(|line| !line.is_empty()).ok_or_else(empty)
 }
 
 fn file_error(message: &str, path: &Path, error: &std::io::Error) -> CommandError {

@@ -53,7 +53,7 @@ impl Pipe {
 
     /// Returns the next complete commands, or `None` at the end of the input. Fails for a part of more than
     /// `max_bytes`.
-    pub async fn next(&mut self, max_bytes: usize) -> Result<Option<Vec<u8>>, String> {
+    pub async fn next(&mut self, max_bytes: usize) -> Result<Option<super::Part>, String> {
         let mut is_paused = self.pending.is_empty();
         loop {
             let piece = if is_paused {
@@ -75,7 +75,7 @@ impl Pipe {
                 Err(_) => complete_bytes(&self.pending),
             };
             if end > 0 {
-                return Ok(Some(saved_text::plain(self.pending.drain(..end).collect())));
+                return Ok(Some(saved_text::decode(self.pending.drain(..end).as_slice())));
             }
         }
     }

@@ -213,7 +213,7 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
     use std::ops::ControlFlow::{Break, Continue};
     session.ui.allow_questions();
     let context = session.context();
-    let found = statements(text.as_bytes(), true, &|words| full_form(session, &context, words));
+    let found = statements(text, true, &|words| full_form(session, &context, words));
     let is_paste = found.windows(2).any(|pair| pair[0].line != pair[1].line);
     if is_paste && !confirm_commands(session, &context, &found) {
         return Continue(());
@@ -277,7 +277,7 @@ fn expand_and_check(
 /// because its secrets cannot be identified.
 fn text_for_history(session: &Session, text: &str) -> Option<String> {
     let context = session.context();
-    let found = statements(text.as_bytes(), true, &|words| full_form(session, &context, words));
+    let found = statements(text, true, &|words| full_form(session, &context, words));
     let mut commands = Vec::new();
     for (expand::ExpandedLine { words, .. }, _) in expand_and_check(session, &context, found).ok()? {
         let shown = line_for_display(session, &context, &words);

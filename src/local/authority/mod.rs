@@ -306,8 +306,9 @@ fn cannot(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Aut
 
 fn read(path: &Path) -> Result<String, AuthorityError> {
     // The operator may have restored the file from a password manager, through an editor.
-    let text = std::fs::read(path).map(dkc_base::saved_text::plain);
-    text.and_then(|text| String::from_utf8(text).map_err(std::io::Error::other)).map_err(cannot("read", path))
+    let text = std::fs::read(path)
+        .and_then(|bytes| dkc_base::saved_text::decode(&bytes).map_err(std::io::Error::other));
+    text.map_err(cannot("read", path))
 }
 
 /// Writes a file atomically and durably. The file is created with its final mode, so other users can never

@@ -24,10 +24,7 @@ pub fn read(path: &Path) -> Result<Option<String>, CommandError> {
     if bytes.len() as u64 > FILE_MAX_BYTES {
         return Err(broken_file_error(path, format!("larger than {FILE_MAX_BYTES} bytes")));
     }
-    String::from_utf8(saved_text::plain(bytes)).map(Some).map_err(|e| {
-        let line = 1 + e.as_bytes()[..e.utf8_error().valid_up_to()].iter().filter(|b| **b == b'\n').count();
-        broken_file_error(path, format!("line {line}: not UTF-8 text"))
-    })
+    saved_text::decode(&bytes).map(Some).map_err(|error| broken_file_error(path, error.to_string()))
 }
 
 fn broken_file_error(path: &Path, cause: String) -> CommandError {

@@ -142,6 +142,5 @@ impl NodeAccess {
 
 fn read_config(path: &std::path::Path) -> Result<NodeConfig, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    NodeConfig::parse(&String::from_utf8_lossy(&saved_text::plain(bytes)), layout::CONFIG)
-        .map_err(|error| error.to_string())
+    NodeConfig::parse(&saved_text::decode_lossy(&bytes), layout::CONFIG).map_err(|error| error.to_string())
 }

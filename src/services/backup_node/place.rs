@@ -172,7 +172,7 @@ pub(crate) fn environment(
     for (name, text) in &secrets.files {
         let path = files.join(name);
         // A full disk must not stop the backups to another place.
-        if !fs::read(&path).map(dkc_base::saved_text::plain).is_ok_and(|present| present == text.as_bytes()) {
+        if !fs::read(&path).is_ok_and(|present| dkc_base::saved_text::decode_lossy(&present) == *text) {
             durable_file::replace(&path, text.as_bytes(), SECRET_MODE)?;
         }
         variables.insert(name.clone(), path.display().to_string());

@@ -86,11 +86,13 @@ pub fn open(manifest: &Path) -> Result<Vec<Input>, ImportError> {
 
 fn read_file_names(manifest: &Path) -> Result<Vec<String>, ImportError> {
     let mut input = Input::open(manifest)?;
-    let mut text = String::new();
-    let read = input.read()?.take(MANIFEST_MAX_BYTES + 1).read_to_string(&mut text);
+    let mut saved = Vec::new();
+    let read = input.read()?.take(MANIFEST_MAX_BYTES + 1).read_to_end(&mut saved);
     let names = match read {
         Ok(bytes) if bytes as u64 > MANIFEST_MAX_BYTES => Err("it is too large for a manifest".into()),
-        Ok(_) => parse(&text),
+        Ok(_) => dkc_base::saved_text::decode(&saved)
+            .map_err(|error| error.to_string())
+            .and_then(|text| parse(&text)),
         Err(error) => Err(read_failure(&error)),
     };
     names.map_err(|reason| invalid(&input.name, reason))
@@ -98,7 +100,7 @@ fn read_file_names(manifest: &Path) -> Result<Vec<String>, ImportError> {
 
 fn parse(text: &str) -> Result<Vec<String>, String> {
     let (mut base, mut increments) = (None, Vec::new());
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    for (number, line) in (1..).zip(text.lines()) {
         let fields = shlex::split(line).ok_or_else(|| format!("line {number} has an open quote"))?;
         if fields.is_empty() {
             continue;

@@ -8,6 +8,7 @@ use std::str::FromStr;
 use dkc_base::ids::NodeAddress;
 use dkc_base::text::join;
 use dkc_resp::topology::host_and_port;
+use percent_encoding::percent_decode_str;
 
 const PORT_DEFAULT: u16 = 6379;
 
@@ -58,17 +59,7 @@ fn address(text: &str) -> Result<NodeAddress, String> {
 
 /// Replaces each `%XX`. A percent sign without two hexadecimal digits stands for itself.
 fn percent_decode(text: &str) -> Option<String> {
-    let (mut rest, mut bytes) = (text.as_bytes(), Vec::new());
-    while let Some(byte) = rest.split_off_first() {
-        match rest.get(..2).filter(|_| *byte == b'%').and_then(|digits| hex::decode(digits).ok()) {
-            Some(escaped) => {
-                bytes.extend(escaped);
-                rest = &rest[2..];
-            }
-            None => bytes.push(*byte),
-        }
-    }
-    (!bytes.is_empty()).then(|| String::from_utf8_lossy(&bytes).into_owned())
+    (!text.is_empty()).then(|| percent_decode_str(text).decode_utf8_lossy().into_owned())
 }
 
 impl fmt::Display for SourceUrl {

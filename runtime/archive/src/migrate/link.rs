@@ -174,7 +174,7 @@ impl Link {
 
 fn client_tls(options: &Settings<'_>) -> Result<ClientTls, String> {
     let read = |path: &Path| {
-        let text = std::fs::read(path).map(dkc_base::saved_text::plain);
+        let text = std::fs::read(path).map(|bytes| dkc_base::saved_text::decode_lossy(&bytes).into_bytes());
         text.map_err(|error| format!("cannot read {}: {error}", secrets::file_name(path)))
     };
     let of_system = || SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.exists());

@@ -76,7 +76,7 @@ impl Access {
         };
         let file = |path: &str| {
             let bytes = Path::new(path).exists().then(|| std::fs::read(path)).transpose()?;
-            Ok(bytes.map(|bytes| String::from_utf8_lossy(&dkc_base::saved_text::plain(bytes)).into_owned()))
+            Ok(bytes.map(|bytes| dkc_base::saved_text::decode_lossy(&bytes)))
         };
         let access = Access::load_from(&variable, &file)?;
         Ok(Access { keys: keys.unwrap_or(access.keys), ..access })

@@ -86,6 +86,7 @@ fn a_config_file_is_read_as_people_save_it() {
     let config = "\u{feff}; remark\r\n[ profile  \"team\" ] # ours\r\n  Region: eu-x # near\r\n  s3 =\r\n\
                   \t\t\taddressing_style=virtual\r\n\r\n  ca_bundle = ~/ca#1.pem\r\n  max_attempts = 3\r\n\
                   endpoint_url = https://s3.example:9000";
+    let config = &dkc_base::saved_text::decode_lossy(config.as_bytes());
     let team = ("AWS_PROFILE", "team");
     let values = |access: Access| (access.region, access.ca_bundle.unwrap(), access.retry.attempts_max);
     assert_eq!(url(config, &[team]), "https://backups.s3.example:9000/");

@@ -20,7 +20,7 @@ impl AwsFile {
         let mut title = None;
         // The name and the indentation of the open group.
         let mut group: Option<(String, usize)> = None;
-        for (index, raw_line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        for (index, raw_line) in text.lines().enumerate() {
             let line = raw_line.trim();
             if line.is_empty() || line.starts_with(['#', ';']) {
                 continue;

@@ -52,7 +52,7 @@ impl BucketSettings {
             Some(UrlStyle::VirtualHost) => "virtual",
         };
         let ca_bundle = access.ca_bundle.as_ref().map(|path| match std::fs::read(path) {
-            Ok(bytes) => Ok(certificates_in(&String::from_utf8_lossy(&dkc_base::saved_text::plain(bytes)))),
+            Ok(bytes) => Ok(certificates_in(&dkc_base::saved_text::decode_lossy(&bytes))),
             Err(error) => Err(format!("AWS_CA_BUNDLE or ca_bundle {}: {error}", path.display())),
         });
         Ok(BucketSettings {

@@ -293,8 +293,8 @@ fn http_agent(access: &Access) -> Result<Agent, String> {
             let unusable =
                 |reason: String| format!("AWS_CA_BUNDLE or ca_bundle {}: {reason}", path.display());
             let text = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
-            let text = dkc_base::saved_text::plain(text);
-            let items: Result<Vec<_>, _> = parse_pem(&text).collect();
+            let text = dkc_base::saved_text::decode_lossy(&text);
+            let items: Result<Vec<_>, _> = parse_pem(text.as_bytes()).collect();
             let items = items.map_err(|error| unusable(error.to_string()))?;
             let certificates: Vec<Certificate<'static>> = items
                 .into_iter()

@@ -18,9 +18,8 @@ pub async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<
     };
     let mut stream = connect(address, tls).await?;
     if let Some(path) = &access.password_file {
-        let file = read_secret(path).await?;
-        let password = file.split(|byte| *byte == b'\n').next();
-        let refusal = log_in(&mut stream, access.user.as_deref(), password.unwrap_or_default()).await?;
+        let password = read_password(path).await?;
+        let refusal = log_in(&mut stream, access.user.as_deref(), password.as_bytes()).await?;
         if let Some(word) = refusal.filter(|_| access.sentinel.is_none()) {
             return Err(format!("it refuses the password of {path} ({word})"));
         }
@@ -29,13 +28,15 @@ pub async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<
 }
 
 async fn read(path: &str) -> Result<Vec<u8>, String> {
-    let text = tokio::fs::read(path).await.map(dkc_base::saved_text::plain);
+    let text =
+        tokio::fs::read(path).await.map(|bytes| dkc_base::saved_text::decode_lossy(&bytes).into_bytes());
     text.map_err(|error| format!("cannot read {path}: {error}"))
 }
 
-async fn read_secret(path: &str) -> Result<Vec<u8>, String> {
+async fn read_password(path: &str) -> Result<String, String> {
     let file = std::path::PathBuf::from(path);
-    let read = tokio::task::spawn_blocking(move || secrets::read_file(&file, PASSWORD_FILE_MAX_BYTES)).await;
+    let read =
+        tokio::task::spawn_blocking(move || secrets::read_first_line(&file, PASSWORD_FILE_MAX_BYTES)).await;
     let read = read.unwrap_or_else(|error| Err(error.into()));
     read.map_err(|error| format!("cannot read {path}: {error}"))
 }

@@ -102,8 +102,9 @@ pub fn check_dir(dir: &Path, store: &Path) -> Result<(), String> {
 fn value(variables: Variables<'_>, name: &str) -> Result<Option<String>, String> {
     let read = |name: &str| variables(name).filter(|value| !value.is_empty());
     let Some(path) = read(&format!("{name}_FILE")) else { return Ok(read(name)) };
-    let text = std::fs::read(&path).map(saved_text::plain);
-    match text.map(|text| String::from_utf8_lossy(&text).trim_end_matches(['\r', '\n']).to_owned()) {
+    let text =
+        std::fs::read(&path).and_then(|bytes| saved_text::decode(&bytes).map_err(std::io::Error::other));
+    match text.map(|text| text.trim_end_matches('\n').to_owned()) {
         Ok(text) if text.is_empty() => Err(format!("{name}_FILE: {path} is empty")),
         Ok(text) => Ok(Some(text)),
         Err(error) => Err(format!("{name}_FILE: cannot read {path}: {error}")),

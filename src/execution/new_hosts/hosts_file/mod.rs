@@ -75,8 +75,8 @@ fn text_of(bytes: Vec<u8>) -> Result<String, String> {
     if bytes.len() > bytes_max {
         return Err(format!("the file is larger than {} MiB", bytes_max >> 20));
     }
-    let text = String::from_utf8(saved_text::plain(bytes)).map_err(|_| "it is not UTF-8 text")?;
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace(saved_text::is_like_space, " "))
+    let text = saved_text::decode(&bytes).map_err(|error| error.to_string())?;
+    Ok(text.replace(saved_text::is_like_space, " "))
 }
 
 fn own_format(text: &str) -> Result<Catalogue, String> {

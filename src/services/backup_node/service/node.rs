@@ -34,29 +34,29 @@ pub struct Node {
 }
 
 /// A missing file counts as empty.
-fn read(dir: &Path, file: &str) -> io::Result<Vec<u8>> {
+fn read(dir: &Path, file: &str) -> io::Result<String> {
     let bytes = durable_file::if_exists(std::fs::read(dir.join(file)));
     let bytes = bytes.map_err(|error| io::Error::other(format!("cannot read {file}: {error}")))?;
-    Ok(saved_text::plain(bytes.unwrap_or_default()))
+    Ok(saved_text::decode_lossy(&bytes.unwrap_or_default()))
 }
 
 impl Node {
     pub fn load(dir: PathBuf, ui: Ui) -> io::Result<Node> {
-        let text = String::from_utf8_lossy(&read(&dir, layout::CONFIG)?).into_owned();
+        let text = read(&dir, layout::CONFIG)?;
         let file = NodeConfig::parse(&text, layout::CONFIG);
         let config = file.map_err(|error| io::Error::other(error.to_string()))?;
         let Role::Slave(role) = config.role else { return Err(io::Error::other("this node is no slave")) };
         let [settings, secrets, mark] = INPUT_FILES.map(|file| read(&dir, file));
         let inputs = [settings?, secrets?, mark?];
-        let settings: Settings = serde_yaml::from_slice(&inputs[0])
+        let settings: Settings = serde_yaml::from_str(&inputs[0])
             .map_err(|error| io::Error::other(format!("{SETTINGS_FILE} is invalid: {error}")))?;
         // The parser's error may quote a secret.
-        let secrets: Secrets = serde_yaml::from_slice::<Option<Secrets>>(&inputs[1])
+        let secrets: Secrets = serde_yaml::from_str::<Option<Secrets>>(&inputs[1])
             .map_err(|_| io::Error::other(format!("{SECRETS_FILE} is invalid")))?
             .unwrap_or_default();
         // Without its state, the service begins with a full backup.
         let saved: serde_json::Value =
-            serde_json::from_slice(&read(&dir, REPORT_FILE).unwrap_or_default()).unwrap_or_default();
+            serde_json::from_str(&read(&dir, REPORT_FILE).unwrap_or_default()).unwrap_or_default();
         // Release 0.4.0 has run since the last audit, and has pruned without telling the ledger.
         if saved.is_object() && saved.get("findings").is_none() {
             durable_file::if_exists(std::fs::remove_file(dir.join(LEDGER_FILE)))?;
@@ -64,7 +64,7 @@ impl Node {
         let saved: State = serde_json::from_value(saved).unwrap_or_default();
         let mut state = saved.resumed(config.cluster_id, &settings, &secrets, inputs_digest(&inputs));
         // The slave writes the time into this file when an operator makes the node start over.
-        state.losses.accepted_ms = String::from_utf8_lossy(&inputs[2]).trim().parse().unwrap_or(0);
+        state.losses.accepted_ms = inputs[2].trim().parse().unwrap_or(0);
         state.publish();
         let node = Node {
             dir,

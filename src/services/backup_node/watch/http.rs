@@ -116,8 +116,8 @@ fn pause_in(value: &str, now: chrono::DateTime<chrono::Utc>) -> Option<Duration>
 }
 
 fn authorities_in(file: &str) -> Option<RootCerts> {
-    let text = saved_text::plain(std::fs::read(file).ok()?);
-    let certificates = parse_pem(&text).map_while(Result::ok).filter_map(|item| match item {
+    let text = saved_text::decode_lossy(&std::fs::read(file).ok()?);
+    let certificates = parse_pem(text.as_bytes()).map_while(Result::ok).filter_map(|item| match item {
         PemItem::Certificate(certificate) => Some(certificate),
         _ => None,
     });
