@@ -47,8 +47,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
             nodes.iter().map(ToString::to_string).collect()
         }
         What::Config(cluster_args) => match &cluster_args.of.name {
-            // For compatibility with the first release, which had no groups, a cluster's name lists the
-            // parameters that can be set.
+            // A cluster's name lists the parameters that can be set, because existing scripts rely on that.
             Some(name) if matches!(session.config_named(name)?, ConfigTarget::Cluster(_)) => {
                 PARAMETERS.iter().map(|parameter| parameter.name.to_owned()).collect()
             }

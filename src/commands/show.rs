@@ -298,7 +298,7 @@ pub(super) async fn listing(session: &mut Session, show_args: &Args) -> Result<L
 }
 
 /// Reads `app shop` as a filter for that application's namespace. People get a table of applications, and
-/// scripts the pairs, as in release 0.4.0.
+/// scripts get the pairs.
 fn with_app(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let is_noun = |word: &String| has("app apps", word) && !context.resolver().is_name(word);
     let count = match &outline.bare[..] {

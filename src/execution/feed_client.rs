@@ -37,7 +37,7 @@ pub struct FeedClient<'s> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
     pub position: FeedPosition,
-    /// `None` if the position comes from release 0.2.0. It is then accepted in any history.
+    /// `None` if the position was saved without a history. It is then accepted in any history.
     pub history: Option<FeedHistoryId>,
 }
 

@@ -355,8 +355,8 @@ impl Session {
         }
     }
 
-    /// Resolves a name to a configuration group, or to a cluster if only a cluster has that name. The first
-    /// release had no groups, so scripts written for it pass `-n CLUSTER`.
+    /// Resolves a name to a configuration group, or to a cluster if only a cluster has that name. Existing
+    /// scripts pass `-n CLUSTER`.
     pub fn config_named(&self, name: &ConfigName) -> Result<ConfigTarget, CommandError> {
         let inventory = self.inventory()?;
         let cluster = inventory.clusters.keys().find(|cluster| cluster.as_str() == name.as_str());

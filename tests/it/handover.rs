@@ -152,7 +152,7 @@ fn restarts_that_fail_leave_the_old_program_serving(loopback: &Loopback, memcach
     let program = std::fs::read_link(dir.join("dkcd")).unwrap();
     for (text, want) in [
         ("echo broken >&2; exit 2", "failed: its trial ended with exit status: 2: broken"),
-        // Release 0.3.0 does not know the trial.
+        // This program works, but refuses the trial's arguments.
         ("[ \"$1\" = version ] || exit 2", "declined: the new program cannot take over from this one"),
     ] {
         link_script(&dir, text);

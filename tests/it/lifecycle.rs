@@ -1,5 +1,5 @@
-//! Tests the basic workflow of the first release as an operator types it: from registering hosts to a
-//! replicated, fsynced key, and then the teardown.
+//! Tests the basic workflow as an operator types it: from registering hosts to a replicated, fsynced key, and
+//! then the teardown.
 
 use std::io::Write as _;
 use std::process::Stdio;

@@ -48,7 +48,7 @@ fn the_only_server_is_replaced_with_and_without_interruptions() {
     let replace =
         |number: u32| format!("replace -n c0 --no {number} --address 127.0.0.1:{} --yes", free_port());
     assert!(loopback.ok(&replace(0)).contains("c0: running, 1 server"));
-    // The journal lists only the leaving server as an endpoint, like a journal of release 0.2.0.
+    // The journal lists only the leaving server as an endpoint.
     kill_after_each_step(&loopback, &replace(1));
     assert!(loopback.ok("data print -n c0 key").contains("value"));
     assert!(!loopback.ok("status").contains("replace No."), "the ring's lock is free");

@@ -220,7 +220,7 @@ pub struct Plan {
     /// The members and slaves to remove from the inventory after the last step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaves: Vec<NodeName>,
-    /// Whether the operator has accepted the loss of a quorum. Plans of releases up to 0.4.0 do not say.
+    /// Whether the operator has accepted the loss of a quorum. It is `None` in a plan from an old journal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) allows_no_quorum: Option<bool>,
     /// The commands that must follow before a revocation is complete. With any, the operation fails.

@@ -250,7 +250,7 @@ fn initial_members_refusal(
     nodes: &[NodeName],
 ) -> Option<Refusal> {
     let entry = inventory.clusters.get(cluster)?;
-    // Releases up to 0.2.0 kept the initial members of a destroyed cluster, although they may have left it.
+    // An old inventory keeps the initial members of a destroyed cluster, although they may have left it.
     if entry.servers.iter().any(|member| !member.is_founder)
         || entry.removed.iter().any(|member| member.is_founder)
     {

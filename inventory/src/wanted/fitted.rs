@@ -1,5 +1,4 @@
 //! Records which of a cluster's own parameters dkc has fitted to its hosts.
-//! A rollback to 0.3.0 removes the record and keeps the values.
 
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::sizing::FITTABLE;

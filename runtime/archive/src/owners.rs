@@ -214,8 +214,8 @@ impl<'a> Listings<'a> {
 }
 
 /// Returns whether the cluster was created again between two of its backups. The later one may record a
-/// bootstrap between them. Besides, positions and ring versions never go back within one history. Backups of
-/// releases before 0.2.0 have no position.
+/// bootstrap between them. Besides, positions and ring versions never go back within one history. An old
+/// backup may have no position.
 pub fn was_cluster_recreated(earlier: &Manifest, later: &Manifest) -> bool {
     if let Some(bootstrap) = &later.bootstrap
         && bootstrap.at_ms > earlier.taken_at_ms

@@ -131,7 +131,7 @@ impl ProgramVersions {
         }
     }
 
-    /// Returns the versions of the first release, whose executables do not embed them.
+    /// Returns the versions to assume for a dkc executable that is too old to embed them.
     pub fn first() -> ProgramVersions {
         let only = VersionRange::new(1, 1);
         ProgramVersions {
@@ -178,7 +178,7 @@ impl ProgramVersions {
     }
 
     /// Extracts the versions that are embedded in an executable. Returns `None` if there are none, as in the
-    /// first release or in another program.
+    /// oldest dkc executables or in another program.
     pub fn told_by(program: &[u8]) -> Option<ProgramVersions> {
         let mark: Vec<u8> = REVERSED_PREFIX.iter().rev().copied().collect();
         memchr::memmem::find_iter(program, &mark).find_map(|at| {

@@ -102,9 +102,8 @@ pub const RESTORE_MAX_BYTES: usize = VALUE_MAX_BYTES_LIMIT;
 
 /// The room for keys, fields and arguments that [`Operations`] have beside their values.
 pub const OPERATIONS_ROOM_BYTES: usize = 256 * 1024;
-/// The maximum encoded size of the [`Operations`] of one write, whatever `value_max_bytes` is. Servers up to
-/// release 0.3.0 accept only `value_max_bytes` plus [`OPERATIONS_ROOM_BYTES`] from a client, but they
-/// replicate and apply this size.
+/// The maximum encoded size of the [`Operations`] of one write, whatever `value_max_bytes` is. It fits the
+/// largest value plus [`OPERATIONS_ROOM_BYTES`].
 pub const OPERATIONS_MAX_BYTES: usize = VALUE_MAX_BYTES_LIMIT + OPERATIONS_ROOM_BYTES;
 
 /// A key inside a namespace.
@@ -201,7 +200,7 @@ pub enum Read {
         namespace: Namespace,
     },
     /// Counts a namespace's expiring keys and expired keys, for `INFO`. The reply encodes an
-    /// [`expiry_counts::ExpiryCounts`]. Servers before wire version 13 refuse this read.
+    /// [`expiry_counts::ExpiryCounts`].
     Expiring {
         /// The namespace to count.
         namespace: Namespace,

@@ -34,7 +34,7 @@ pub fn pack(reply: Reply) -> Value {
     })
 }
 
-/// Reverses [`pack`]. Returns `None` for any other reply, for example from a leader before wire version 11.
+/// Reverses [`pack`]. Returns `None` for any other reply.
 pub fn unpack(reply: &Reply) -> Option<Reply> {
     let Reply::Value(Value::Array(parts)) = reply else { return None };
     let number =

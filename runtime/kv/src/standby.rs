@@ -15,8 +15,8 @@ use crate::{Capability, Key};
 
 /// The name of the namespace in which a standby stages changes before it applies them.
 ///
-/// Releases before 0.2.0 let applications use this name, so it is reserved only once a cluster is paired
-/// with another. The first pairing is refused while the namespace has keys.
+/// An old cluster may have an application's keys under this name, so it is reserved only once a cluster is
+/// paired with another. The first pairing is refused while the namespace has keys.
 pub const STAGING: &str = "dkc-standby";
 
 /// The refusal of a write to a standby.
@@ -125,7 +125,7 @@ pub enum StandbyAction {
     /// repeated to finish a flush, and [`WrongType`](crate::Reply::WrongType) if a change did not fit.
     ///
     /// Without any change, it makes the replicas answer reads from a snapshot of the present state until the
-    /// next `Set`. A replica of release 0.2.0 takes no snapshot, and its reads wait.
+    /// next `Set`.
     Apply(u64, Vec<(u32, Change)>),
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Incarnations {
 }
 
 impl Incarnations {
-    /// Records a server's incarnation. Releases before 0.4.0 send 0, which is ignored.
+    /// Records a server's incarnation. A server that does not know its own sends 0, which is ignored.
     pub fn note(&self, server: NodeUuid, incarnation: u64) {
         let mut known = self.of_servers.lock();
         if incarnation != 0 && known.insert(server, incarnation).is_some_and(|old| old != incarnation) {

@@ -4,8 +4,7 @@
 //! of its server. A server with many worker threads therefore offers lanes. The client opens them when its
 //! main connection gets busy, and closes them when the load or the main connection ends.
 //!
-//! The offer is the group number of the `HelloAccepted` frame. Releases up to 0.3.0 send 0 there and ignore
-//! the number, so they never get or open a lane.
+//! The offer is the group number of the `HelloAccepted` frame. A server that offers no lanes sends 0.
 //!
 //! *Invariant:* no request waits or fails for lack of a lane. It takes the main connection instead.
 //!

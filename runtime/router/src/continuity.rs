@@ -37,7 +37,7 @@ impl Shared {
 
 impl Router {
     /// Returns a number that changes when the router finds that its cluster was created again. Unlike
-    /// [`Router::connected_since`], it outlasts a restart of all servers, but it needs servers of 0.4.0.
+    /// [`Router::connected_since`], it outlasts a restart of all servers.
     pub fn incarnation(&self) -> u32 {
         self.current().peers.incarnation()
     }

@@ -99,7 +99,7 @@ impl CloneCheck {
         !self.is_confirmed.load(Ordering::Relaxed) && self.disk.log().synced_end() == self.first_end
     }
 
-    /// The first peer that names a process decides. Releases before 0.4.0 name none.
+    /// The first peer that names a process decides. A peer whose call back fails names none.
     async fn ask_peers(&self) {
         let mut replies = FuturesUnordered::new();
         for node in self.transport.peer_set().near() {

@@ -65,7 +65,7 @@ pub(crate) struct SavedPair {
     pub listen: String,
     pub protocol: Protocol,
     pub namespace: Namespace,
-    /// The namespace's other name, if it has changed its layout. Release 0.3.0 omits and ignores it.
+    /// The namespace's other name, if it has changed its layout.
     #[serde(default)]
     pub twin: Option<Namespace>,
     /// The result of `Protocol::save_shared`.

@@ -43,8 +43,8 @@ pub const FORMAT_WITH_STANDBY: u32 = Capability::Standby.state_format();
 const FORMAT_SHOWN_MAX: usize = 20;
 const HEADER_PREFIX: &str = "dkcd state";
 
-/// The count of commits that marks a group whose rows were lost. Releases up to 0.2.0 cannot open a directory
-/// with this mark, so it has format 10 until the group is rebuilt.
+/// The count of commits that marks a group whose rows were lost. Formats before 10 lack this mark, so the
+/// directory has at least format 10 until the group is rebuilt.
 pub(crate) const ROWS_LOST: u64 = u64::MAX;
 
 /// The catalog's record of one group.

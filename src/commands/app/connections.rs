@@ -179,7 +179,7 @@ impl Connection {
             let arguments = [path.as_str()];
             let found =
                 host.run(Script::new("find the CA file", r#"test -e "$1""#, &arguments, STEP_LIMIT)).await?;
-            // A release up to 0.3.0 has installed the slave's certificate without the public copy.
+            // An old installation of the slave's certificate has no public copy.
             if found.status != 0 {
                 *path = format!("{dir}/{}", layout::TLS_CA);
             }

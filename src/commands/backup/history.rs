@@ -1,5 +1,5 @@
-//! Reads the file in which development versions of 0.3.0 stored the history that a continuous backup follows.
-//! Each segment now records its own history.
+//! Reads the file in which an old continuous backup may name the history that it follows. Newer segments
+//! record their own history.
 
 use dkc_cluster::control::FeedHistoryId;
 use serde::Deserialize;
@@ -14,7 +14,7 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub struct ChainHistory {
     pub chain: u32,
-    /// `None` while the markers come from a server of release 0.2.0.
+    /// `None` if the chain's markers named no history.
     pub history: Option<FeedHistoryId>,
 }
 

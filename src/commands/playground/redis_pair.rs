@@ -1,8 +1,8 @@
 //! Manages the built-in Redis pair that a playground starts with.
 //!
-//! Playgrounds of release 0.1.0 had one memcached pair on each slave and no Redis pair. Scripts for them
-//! register their own pairs on any port, name a slave's only pair without `--listen`, and confirm plans with
-//! generation numbers. Such scripts must keep working.
+//! Existing scripts may expect one memcached pair on each slave and no Redis pair. They register their own
+//! pairs on any port, name a slave's only pair without `--listen`, and confirm plans with generation numbers.
+//! Such scripts must keep working.
 //!
 //! *Invariant:* the built-in pair adds no generation, and never makes an edit of another pair fail.
 

@@ -53,8 +53,8 @@ pub fn edit_parameters(
 
 /// Resolves the target of `register config` and `unregister config`, which is normally a group.
 ///
-/// If parameters are given, the target may also be a named cluster or the default cluster. This keeps
-/// commands from the first release working, which had no groups.
+/// If parameters are given, the target may also be a named cluster or the default cluster. Existing scripts
+/// rely on that.
 pub fn target(
     session: &Session,
     named: &NamedConfig,

@@ -287,8 +287,8 @@ impl HostDocument {
         short.nodes.clear();
         let mut fields = serde_yaml::to_value(short).ok();
         if let Some(serde_yaml::Value::Mapping(fields)) = &mut fields {
-            // Scripts for the first release expect `programs` to be a list of digests, so the sizes go into a
-            // separate field.
+            // Existing scripts expect `programs` to be a list of digests, so the sizes go into a separate
+            // field.
             let digests: Vec<&String> = facts.programs.keys().collect();
             let sizes = fields.insert("programs".into(), serde_yaml::to_value(digests).unwrap_or_default());
             fields.insert("program_bytes".into(), sizes.unwrap_or_default());

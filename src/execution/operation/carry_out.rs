@@ -30,8 +30,7 @@ use crate::hosts::observe::{DOWN_TIMEOUT, Scope};
 use crate::local::store::{Claim, HeldClaims, InventoryGuard};
 use crate::ui::HostNames;
 
-/// How long an operation waits for the inventory's lock. Other shells hold it only for one edit, unless they
-/// are of release 0.2.0 or earlier.
+/// How long an operation waits for the inventory's lock. Other shells hold it only for one edit.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -63,8 +63,8 @@ impl Daemons {
                 meta.operation.take_if(|lock| lock.is_leave());
             }
         }
-        // The voters of the meta group always give the full reply. A server of the first release does not
-        // know this request, and every server refuses it to a backup node.
+        // The voters of the meta group always give the full reply. Servers refuse this request to a backup
+        // node.
         let request = ControlRequest::Tokens { is_brief: status.is_brief() };
         if let Ok(ControlReply::Tokens(tokens)) = control.ask(&request, self.limit).await {
             view.tokens = Some(tokens);

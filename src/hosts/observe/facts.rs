@@ -321,8 +321,8 @@ fn parse_exposure(value: &str) -> Option<Exposure> {
     Some(Exposure { dir: dir.into(), why: reason.into() })
 }
 
-/// Returns the text of a node's mark. Under systemd, only the node's user can read the marks of releases
-/// before 0.4.0, and the text is then empty.
+/// Returns the text of a node's mark. Under systemd, only the node's user can read an old mark, and the text
+/// is then empty.
 fn reason_of_mark(text: &str, otherwise: &str) -> String {
     if text.is_empty() { otherwise } else { text }.to_owned()
 }

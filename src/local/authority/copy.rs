@@ -2,8 +2,8 @@
 //! lose the key.
 //!
 //! The file uses the `age` format (<https://age-encryption.org/v1>). It contains the cluster's name and the
-//! certificate and key as PEM, so `age -d` and `openssl` can read it without dkc. One line for each
-//! saved revocation follows the key, where readers of PEM and releases up to 0.2.0 ignore it.
+//! certificate and key as PEM, so `age -d` and `openssl` can read it without dkc. One line for each saved
+//! revocation follows the key, where readers of PEM ignore it.
 //!
 //! *Invariant:* a key leaves the inventory only in encrypted form.
 //!
@@ -311,7 +311,7 @@ mod tests {
         let revoked = Revocations::from([(ID.parse().unwrap(), slave)]);
         save_revocations(root.path(), "c0", &revoked).unwrap();
         let text = AuthorityCopy::load(root.path(), &name, id).unwrap().text();
-        // Release 0.2.0 takes the rest of the text as the key.
+        // A reader of PEM ignores the revocations after the key.
         KeyPair::from_pem(&text[text.find(KEY_BEGINS).unwrap()..]).unwrap();
         let copy = AuthorityCopy::parse(&text).unwrap();
         assert_eq!(*copy.key_pem, *earlier.key_pem);

@@ -218,7 +218,7 @@ fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
     loopback.deploy();
     loopback.ok("start cluster -n c0 --yes");
     position();
-    // Release 0.2.0 prints no history. Its position is accepted once the new cluster has passed it.
+    // An old position has no history. It is accepted once the new cluster has passed it.
     let ((as_released, _), mut keys) = (old.split_once('.').unwrap(), 0..);
     wait_for("the old position", LIMIT, || {
         loopback.ok(&format!("data set -n c0 new{} v", keys.next().unwrap()));

@@ -1,4 +1,4 @@
-//! A restore loads small strings as tables, unless the cluster holds the formats of release 0.3.0.
+//! A restore loads small strings as tables.
 
 use std::collections::BTreeSet;
 

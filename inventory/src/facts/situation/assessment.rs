@@ -86,7 +86,7 @@ impl Assessment {
         self.members > 0
     }
 
-    /// Describes the mixed releases, such as `0.2.0 on No.0 No.1, 0.3.0 on No.2`.
+    /// Describes the mixed releases, such as `0.5.0 on No.0 No.1; 0.6.0 on No.2`.
     pub(crate) fn mixed_releases(&self) -> Option<String> {
         let of_release = |(release, numbers): (&String, &Vec<MemberNo>)| match &numbers[..] {
             [_, _, _, _, ..] => format!("{release} on {} servers", numbers.len()),

@@ -136,7 +136,8 @@ impl Situation {
         for (digest, versions) in &facts.program_versions {
             self.programs.entry(digest.clone()).or_insert_with(|| versions.clone());
         }
-        // Only the first release cannot report its versions, but neither can a program that is missing.
+        // Only the oldest programs report no versions. A missing program reports none either, so check that
+        // the host has it.
         let is_first = view.reads == Some(Vocabulary::UNREPORTED) && running.is_none();
         if let Some(linked) =
             view.program.as_ref().filter(|item| is_first && facts.programs.contains_key(*item))

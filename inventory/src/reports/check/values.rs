@@ -1,4 +1,4 @@
-//! Advises a cluster from before 0.4.0 to allow the values that applications for Redis expect to fit.
+//! Advises raising an old cluster's value limit, because applications for Redis expect larger values to fit.
 
 use dkc_base::ids::ClusterName;
 use dkc_base::text::join;

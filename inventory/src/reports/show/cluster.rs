@@ -65,8 +65,7 @@ fn fields(name: &ClusterName, cluster: &Cluster) -> Vec<(String, Document)> {
     let set = (!chosen.is_empty()).then(|| Document::Map(set.collect()));
     match (&cluster.config, &set) {
         (Some(config), _) => fields.push(field("config", config.to_string())),
-        // The first release had no groups and printed the parameters under `config`. Scripts written for it
-        // still read them there.
+        // Existing scripts read the parameters of a cluster without a group under `config`.
         (None, Some(set)) => fields.push(field("config", set.clone())),
         (None, None) => {}
     }

@@ -55,8 +55,8 @@ pub fn insert_copy(
     entries.order_by_key(|entry| (entry.tablet, entry.index));
 }
 
-/// Replaces each [`Edit::TooLarge`] with a deletion, which release 0.2.0 can decode too. Call it only once no
-/// key is unknown.
+/// Replaces each [`Edit::TooLarge`] with a deletion, which every segment format can store. Call it only once
+/// no key is unknown.
 pub fn remove_placeholders(entries: &mut [EntryChanges]) {
     for change in entries.iter_mut().flat_map(|entry| &mut entry.changes) {
         if let Change::Key(_, edit @ Edit::TooLarge(_)) = change {

@@ -23,7 +23,7 @@ use crate::seal::{self, EncryptingWriter, Identities};
 use crate::store::{Store, usable};
 
 const FORMAT: u32 = 1;
-/// The format of a segment that contains a swap, which release 0.2.0 cannot decode.
+/// The format of a segment that contains a swap.
 const FORMAT_WITH_SWAPS: u32 = 2;
 const COMPRESSION_LEVEL: i32 = 3;
 const HEADER_MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -111,7 +111,8 @@ pub(super) struct Header {
     /// The history to which `end` belongs. A wrong value only causes a gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     history: Option<String>,
-    /// Covers the name, the stored body, and the fields of release 0.2.0.
+    /// Covers the name, the stored body, and the fields above except `format` and `history`. Stored segments
+    /// depend on this choice of fields.
     sha256: String,
 }
 

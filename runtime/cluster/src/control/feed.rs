@@ -1,6 +1,6 @@
 //! Carries the requests and replies of the change feed through a control socket.
 //!
-//! A [`FeedHistoryId`] may follow the packed request or reply. Release 0.2.0 ignores these trailing bytes.
+//! A [`FeedHistoryId`] may follow the packed request or reply.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -2,7 +2,6 @@
 //! each.
 //!
 //! A plus sign before the cursor of `CutPage` allows the server to replace consecutive strings by one *run*.
-//! Servers up to release 0.3.0 read the sign as part of the cursor's first number, and send ordinary records.
 //!
 //! A run travels as a string record with `continues`, which a snapshot otherwise sets only for collections.
 //! For each string, its value holds a header in postcard's format, then the key, and then the value.

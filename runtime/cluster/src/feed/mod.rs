@@ -81,7 +81,7 @@ pub struct ConsumerStatus {
     pub is_copying: bool,
     /// The time since its last request.
     pub silent_ms: u64,
-    /// The moments that a continuous backup can restore. A follower of release 0.2.0 does not report them.
+    /// The moments that a continuous backup can restore, if its follower has reported them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<BackupCheck>,
 }
@@ -154,7 +154,7 @@ pub enum FeedRequest {
     /// The partner passes such a request on, with the slave's identity. The slave has the same identity in
     /// both clusters, so that `tls revoke` can revoke it in both.
     Certify(NodeUuid, Bytes, Vec<Namespace>),
-    /// Like `Changes`, in this form. Since wire version 16.
+    /// Like `Changes`, in this form.
     ChangesIn(ChangeForm, ChangesRequest),
     /// Gives the servers the last check of the continuous backup with this name. Earlier releases refuse it.
     ReportCheck(String, BackupCheck),

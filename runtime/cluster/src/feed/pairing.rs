@@ -123,7 +123,7 @@ pub struct StandbyStatus {
     pub was_forced: bool,
     /// The reason why the driver's last attempt failed.
     pub trouble: Option<String>,
-    /// The order that the cluster has not finished yet. Release 0.2.0 does not report it.
+    /// The order that the cluster has not finished yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<OpenOrder>,
 }

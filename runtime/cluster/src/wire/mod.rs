@@ -105,7 +105,7 @@ pub enum Kind {
     Enrol = 17,
     /// An `EnrolAnswer`, after which the connection is closed.
     EnrolAnswer = 18,
-    /// A `Relay` from a slave to any server, answered with an `Answer`. Since wire version 2.
+    /// A `Relay` from a slave to any server, answered with an `Answer`.
     Relay = 19,
     /// Raft log entries or a heartbeat.
     RaftAppend = 20,
@@ -121,13 +121,12 @@ pub enum Kind {
     PeerAnswer = 25,
     /// A request between servers that is not part of Raft, such as a roll call, a lineage report or gossip.
     PeerControl = 26,
-    /// A `ReadAny` from a slave to any replica, answered with an `Answer`. Since wire version 3.
+    /// A `ReadAny` from a slave to any replica, answered with an `Answer`.
     ReadAny = 27,
     /// A replica asks its leader for the log index that covers all acknowledged writes. The `PeerAnswer`
-    /// holds that index as a u64, or is empty if the receiver is not the leader. Since wire version 3.
+    /// holds that index as a u64, or is empty if the receiver is not the leader.
     ReadIndex = 28,
-    /// A slave's batch of `Reads` for one tablet. The `Answer` frame holds one answer per read. Since wire
-    /// version 4.
+    /// A slave's batch of `Reads` for one tablet. The `Answer` frame holds one answer per read.
     Reads = 29,
     /// A keep-alive for a connection on which nothing was received for a while. If no answer arrives, the
     /// sender closes the connection.
@@ -136,21 +135,21 @@ pub enum Kind {
     Pong = 31,
     /// Notifies a slave that records have changed which it read on this connection with `is_tracked`. The
     /// body holds the fingerprints of their keys, or is empty to invalidate all of them. The frame is not a
-    /// reply and gets none. Since wire version 4.
+    /// reply and gets none.
     Invalidate = 32,
     /// The answer to `RingWatch` as a [`RingDifference`](crate::ring::RingDifference), if the server still
-    /// has the version of the map that the watcher named. Since wire version 7.
+    /// has the version of the map that the watcher named.
     RingDiffers = 33,
     /// Asks whether the server still leads the frame's Raft group, because a request to it is slow. It has no
-    /// body and no request id. Since wire version 10.
+    /// body and no request id.
     ProgressQuery = 34,
-    /// The answer to `ProgressQuery`: a `Progress`. Since wire version 10.
+    /// The answer to `ProgressQuery`: a `Progress`.
     ProgressIs = 35,
     /// A slave's `Run` of writes for one tablet. The `Answer` frame may answer only the first few writes, in
-    /// which case the rest were not started. Since wire version 11.
+    /// which case the rest were not started.
     Run = 36,
     /// A [`FeedRequest`](crate::feed::FeedRequest) from a slave or from the other cluster of a primary and
-    /// its standby. The `PeerAnswer` holds the reply. Since wire version 15.
+    /// its standby. The `PeerAnswer` holds the reply.
     Feed = 37,
     /// A leader or a slave asks a server for its terms. The body lists groups, each as a u16. The
     /// `PeerAnswer` has a u64 for each. It is 0 if the server takes no part in that group, and for a slave
@@ -336,8 +335,7 @@ pub struct Request {
     /// This also applies to a write that returns a record, which the sender can read afterwards. For such
     /// writes, servers of earlier releases send the whole record.
     pub reply_is_bounded: bool,
-    /// Whether the sender caches the record and wants one `Kind::Invalidate` when it changes. Since wire
-    /// version 4.
+    /// Whether the sender caches the record and wants one `Kind::Invalidate` when it changes.
     pub is_tracked: bool,
     /// How long the server may wait before it starts the command. It does not limit a command that has
     /// started, for which the sender may wait longer (`Kind::ProgressQuery`).

@@ -40,7 +40,7 @@ pub struct Caller {
     pub function: Option<String>,
 }
 
-/// The wire format of [`Caller`]. Wire version 5 has only the first two variants.
+/// The wire format of [`Caller`]. The first two variants are short forms for a script of the user `default`.
 #[derive(Serialize, Deserialize)]
 enum CallerOnWire {
     Plain,

@@ -1,7 +1,7 @@
 //! Stores the *incarnation* of a server's data directory. With this random number, slaves notice that their
 //! cluster was destroyed and created again.
 //!
-//! The number has a file of its own, which releases before 0.4.0 ignore and delete with the data.
+//! The number has a file of its own, which is deleted with the data.
 
 use std::io;
 use std::path::Path;

@@ -52,7 +52,7 @@ impl LeaveWatcher {
         abandoned_leave(&self.meta.state(), &self.heartbeats, self.local.uptime())
     }
 
-    /// A server before 0.4.0 cannot answer the question and so objects. A shell then has to end the leave.
+    /// Returns whether another server replies with anything but `YES`. An unreachable server does not object.
     async fn has_objection(&self) -> bool {
         let ask = |node| self.transport.ask_control(node, Bytes::from_static(QUESTION), TIMEOUT);
         join_all(self.transport.others().into_iter().map(ask))

@@ -27,8 +27,8 @@ use super::journal::JournalHead;
 /// Only this much of the newest changes is saved, so that a large buffer does not delay the restart.
 const SAVED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// The file with each replica's [`ReplicaFeed::recovered_through`]. Release 0.4.0 could not read a further
-/// field in the saved feed.
+/// The file with each replica's [`ReplicaFeed::recovered_through`]. It is separate, so that the saved feed
+/// keeps its stored layout.
 const RECOVERED_FILE: &str = "data/saved-feed-recovered";
 
 #[derive(Serialize, Deserialize)]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// touches, so that it pauses reads only in tablets that overlap them.
 const REGION_SLOTS: u16 = 64;
 
-/// The encoding of `None` for each field that release 0.2.0 does not write. Postcard ignores surplus bytes.
+/// The encoding of `None` for each field that an old note lacks. Postcard ignores surplus bytes.
 const ABSENT_FIELDS: [u8; 2] = [0; 2];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,8 +121,8 @@ impl Note {
     }
 }
 
-/// Returns whether a tablet got these settings during a pause. The flag follows the pairing, where release
-/// 0.2.0 ignores it.
+/// Returns whether a tablet got these settings during a pause. The flag follows the pairing, and old settings
+/// lack it.
 pub fn is_paused(settings: &Settings) -> bool {
     matches!(unpack::<(Option<Pairing>, bool)>(&settings.pairing, "pairing"), Ok((_, true)))
 }

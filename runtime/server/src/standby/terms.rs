@@ -1,8 +1,8 @@
 //! Decides when an open planned promotion ends without success: at its deadline, when it is cancelled, or
 //! when its shell stops sending heartbeats.
 //!
-//! The *terms* are stored behind the order, so they also bind a later driver. Release 0.2.0 ignores them
-//! there. Heartbeats are kept only in memory, and the shell sends them to every server.
+//! The *terms* are stored behind the order, so they also bind a later driver. Heartbeats are kept only in
+//! memory, and the shell sends them to every server.
 
 use bytes::Bytes;
 use dkc_cluster::feed::{ClusterRole, Order};
@@ -19,7 +19,8 @@ use super::note::Note;
 pub struct Terms {
     /// The deadline by the servers' clocks, in milliseconds since the Unix epoch.
     pub deadline_ms: u64,
-    /// Whether the shell sends heartbeats. A shell of release 0.2.0 sends none.
+    /// Whether a heartbeat of the shell had arrived when the terms were made. Only then can the shell's
+    /// silence end the promotion.
     pub has_heartbeats: bool,
     pub is_cancelled: bool,
 }
@@ -31,7 +32,7 @@ impl Terms {
         Terms { deadline_ms: now_ms + PROMOTION_MAX.as_millis() as u64, has_heartbeats, is_cancelled: false }
     }
 
-    /// Returns the terms of the stored order. It has none if a server of release 0.2.0 stored it.
+    /// Returns the terms of the stored order. An order in the old stored form has none.
     pub fn from_state(state: &StandbyState) -> Option<Terms> {
         unpack::<(u64, Order, Terms)>(&state.order, "order").ok().map(|(_, _, terms)| terms)
     }

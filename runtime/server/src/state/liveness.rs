@@ -29,7 +29,7 @@ const DISK_FULL: &[u8] = b"\x01full";
 /// The prefix of the announcement that a server's disk has room again.
 const DISK_HAS_ROOM: &[u8] = b"\x01roomy";
 /// The request for the servers to which the receiver is connected. The reply repeats these bytes and appends
-/// their node ids (u64). A release before 0.4.0 replies with other bytes.
+/// their node ids (u64).
 const CONNECTED: &[u8] = b"\x01connected";
 const CONNECTED_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a peer has declined leadership, this server transfers none to it for this long. A new connection

@@ -215,7 +215,7 @@ async fn last_voter(policy: ReadPolicy) -> bool {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     partition(&old, &rest[0]);
-    // As the only voter, a server of release 0.2.0 elects itself at once.
+    // Force the worst case, in which the only voter elects itself at once.
     let group = tablet_of(&rest[0]).expect("it votes");
     drop(spawn_in(
         &rest[0].process().expect("it runs"),

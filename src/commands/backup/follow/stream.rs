@@ -145,7 +145,7 @@ impl Progress {
     }
 }
 
-/// Returns the history to which the end of a run belongs, or `None` if release 0.2.0 has written it.
+/// Returns the history to which the end of a run belongs, or `None` if an old run does not record it.
 fn history_of(run: &Run, store: &dyn Store) -> Result<Option<FeedHistoryId>, ArchiveError> {
     let last = run.segments[run.segments.len() - 1];
     if let Some(history) = last.history(store)? {

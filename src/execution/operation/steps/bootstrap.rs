@@ -10,8 +10,8 @@ use crate::execution::operation::journal;
 use crate::local::store;
 
 impl Servers<'_> {
-    /// Prefers the servers' record, which all operators and the backup node share. Without an initial member
-    /// that first started with release 0.4.0 or later, only this inventory's journals can know.
+    /// Prefers the servers' record, which all operators and the backup node share. If no initial member has
+    /// recorded its first start, as in an old cluster, only this inventory's journals can know.
     pub(super) async fn last_bootstrap(&self, cluster: &ClusterName) -> Option<Bootstrap> {
         let queries =
             self.endpoints.iter().map(|endpoint| self.call(endpoint, &Call::FirstStart, ANSWER_TIMEOUT));

@@ -1,8 +1,7 @@
 //! Delays a planned stop of a server until the live consumers of the change feed have caught up.
 //!
-//! A server saves its recent changes when it stops, but that does not cover an upgrade from or a rollback to
-//! release 0.2.0, or a server that stays stopped. The consumers must then have read all changes that only
-//! this server has. The wait uses only the status, so that it works with servers of 0.2.0.
+//! A server saves its recent changes when it stops, but that does not cover a server that stays stopped. The
+//! consumers must then have read all changes that only this server has.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -138,7 +138,7 @@ impl Servers<'_> {
                 return Err(StepError::Interrupted);
             }
             let request = ControlRequest::RevokeSlave { uuid, id: slave.id, by: slave.by };
-            // Any other reply means that the ring exists already, or that the server is older than 0.4.0.
+            // Any other reply means that the ring exists already.
             if self.request(&self.endpoints[0], &request, ANNOUNCE_TIMEOUT).await? != not_founded {
                 break;
             }

@@ -57,7 +57,8 @@ impl Node {
         // Without its state, the service begins with a full backup.
         let saved: serde_json::Value =
             serde_json::from_str(&read(&dir, REPORT_FILE).unwrap_or_default()).unwrap_or_default();
-        // Release 0.4.0 has run since the last audit, and has pruned without telling the ledger.
+        // An old report has no `findings`. The program that wrote it has run since the last audit, and has
+        // pruned without telling the ledger.
         if saved.is_object() && saved.get("findings").is_none() {
             durable_file::if_exists(std::fs::remove_file(dir.join(LEDGER_FILE)))?;
         }

@@ -62,7 +62,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 thread_local! {
-    /// Makes this thread open stores unchecked, as release 0.2.0 did, so that tests can show the fault.
+    /// Makes this thread open stores unchecked, so that tests can show the engine's fault.
     pub static IS_SKIPPED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 

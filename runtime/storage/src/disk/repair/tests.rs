@@ -50,7 +50,7 @@ impl Store {
         self.try_reopen().unwrap();
     }
 
-    /// Opens the store as release 0.2.0 did.
+    /// Opens the store without the check and repair of the engine's files.
     fn reopen_unchecked(&mut self) {
         IS_SKIPPED.set(true);
         self.reopen();
@@ -151,7 +151,7 @@ impl Store {
         assert!(is_refused(store.snapshot().unwrap().chunk(None, 1, None).err()));
     }
 
-    /// Brings the store into the state in which release 0.2.0 counts the live blob files of tablet 1 as dead.
+    /// Brings the store into the state in which the engine counts the live blob files of tablet 1 as dead.
     fn with_stale_counts() -> Store {
         let mut store = Store::new();
         store.install(0, 1, SMALL);

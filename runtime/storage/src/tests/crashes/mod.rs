@@ -40,7 +40,7 @@ use self::tracer::{Child, Crashed};
 const CRASHES: usize = 12;
 /// The seeds of the short run.
 const SEEDS: std::ops::Range<u64> = 0..12;
-/// The search for the fault of release 0.2.0 gives up after this many seeds.
+/// The search for stale counts of blob files gives up after this many seeds.
 const SEARCHED_SEEDS: u64 = 300;
 const IN_MEMORY: &str = "/dev/shm";
 /// The store reclaims no space on a disk that is nearly full.

@@ -282,7 +282,7 @@ impl Tablet {
         head: &Head,
     ) -> Result<Option<Vec<Edit>>, R::Error> {
         let old = old_row.as_ref().map(Head::of_row).transpose()?.flatten();
-        // A step of the conversion from the layout of release 0.1.0 changes no element.
+        // A step of the conversion from entry rows to a tree changes no element.
         if let Some((old_row, old)) =
             old_row.as_ref().zip(old.as_ref()).filter(|(_, old)| old.has_entry_rows())
             && decode_record(old_row)

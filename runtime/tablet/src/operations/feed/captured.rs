@@ -3,8 +3,8 @@
 //! The rows are copied. Sharing them with the storage engine would cost an allocation for each row, and would
 //! keep the engine's memory from being reused for as long as the feed's buffer has the entry.
 //!
-//! An entry has a *full form*, a *compact form* or both ([`ChangeForm`]). The full form is the list of
-//! changes that release 0.2.0 records. The compact form counts as a single change, so no page ends inside it.
+//! An entry has a *full form*, a *compact form* or both ([`ChangeForm`]). The full form is a list of changes
+//! that every replica numbers alike. The compact form counts as a single change, so no page ends inside it.
 //!
 //! *Invariant:* a cursor inside an entry always refers to the full form. A consumer can therefore continue at
 //! any replica, whichever release it runs and whichever forms it has.

@@ -1,7 +1,7 @@
 //! Records when a consumer was last *seen*, which any attempt to read or claim does, and when it was last
 //! *active*, which means that it got a pending entry.
 //!
-//! Redis 7.0 and dkc 0.2.0 have only one time, and ignore attempts that find nothing. A tablet keeps those
+//! Redis 7.0 has only one time, and ignores attempts that find nothing. A tablet replays an old log by those
 //! rules until it has `Capability::Transactions` (R1). From then on it *tracks* consumers as Redis 7.4 does.
 
 use bytes::Bytes;

@@ -52,7 +52,7 @@ pub struct Group {
 pub struct Consumer {
     pub seen_ms: u64,
     pub pending: u64,
-    /// The default is not stored, so that the row has the same bytes as in release 0.2.0.
+    /// The default is not stored, so that the replay of an old log gives the same bytes as before (R1).
     #[serde(skip_serializing_if = "Activity::is_default", deserialize_with = "Activity::or_default")]
     pub activity: Activity,
 }
