@@ -16,7 +16,7 @@ use crate::hosts::observe;
 #[derive(Default)]
 pub struct StoredNamespaces {
     pub names: BTreeSet<Namespace>,
-    /// The number of servers that are down or run an earlier release. Their namespaces may be missing.
+    /// The number of servers that are down or refuse the request. Their namespaces may be missing.
     pub silent: usize,
 }
 

@@ -1,8 +1,7 @@
 //! Parses, validates and writes the inventory file.
 //!
 //! Unknown fields, dangling references and invalid values are refused with file, line and column. They are
-//! never repaired silently. Retired parameters from the previous release are the exception: the parser drops
-//! them.
+//! never repaired silently. Retired parameters are the exception: the parser drops them.
 
 mod lenient;
 mod tree;

@@ -31,8 +31,8 @@ pub const LEAF_MAX_S: i64 = LEAF_DAYS * DAY_S + CLOCK_TOLERANCE_S;
 pub const CHAIN_MAX: usize = 2;
 /// The maximum size of a signing request. It is far more than a P-256 key needs.
 pub const REQUEST_MAX_BYTES: usize = 4096;
-/// The SAN URI that makes a slave a [backup node](crate::backup_node), which may read all data and the
-/// status of the servers. Earlier releases ignore it.
+/// The SAN URI that makes a slave a [backup node](crate::backup_node), which may read all data and the status
+/// of the servers.
 pub const BACKUP_URI: &str = "dkc-grant:backup";
 
 const DAY_S: i64 = 86_400;
@@ -134,7 +134,7 @@ pub fn abbreviated<'a>(namespaces: impl IntoIterator<Item = &'a str>) -> Vec<Str
 /// Returns the SAN URI for an access id, which identifies the namespaces that one deploy granted to a slave.
 ///
 /// Renewals keep the id. When a later deploy withdraws a namespace, revoking the id invalidates the original
-/// certificate and all its renewals. Earlier releases ignore this URI.
+/// certificate and all its renewals.
 pub fn access_uri(access: NodeUuid) -> String {
     format!("{ACCESS_SCHEME}{access}")
 }

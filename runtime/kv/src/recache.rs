@@ -2,8 +2,7 @@
 //! a reader has won the right to recompute it.
 //!
 //! *Invariant:* in rows and replies, the state is stored in the two highest bits of the modification time. A
-//! record with the default state therefore has the same bytes as in earlier releases. A release that does not
-//! know the bits reads a time in the far future.
+//! record with the default state therefore has the same bytes as an old record, which has no such state.
 
 use serde::{Deserialize, Serialize};
 

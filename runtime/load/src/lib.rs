@@ -67,10 +67,10 @@ pub struct Load {
     pub keys_per_read: u32,
     /// Write every key once, in order, instead of random keys for a time.
     pub is_fill: bool,
-    /// Whether to delete the written keys afterwards. Earlier releases refuse this field.
+    /// Whether to delete the written keys afterwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub removes: bool,
-    /// Keys follow Zipf's law. Earlier releases refuse this field and the next.
+    /// Keys follow Zipf's law.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_skewed: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::state::replicas::Replicas;
 
 /// The body of a `PeerControl` request for the time. The reply repeats these bytes and appends the Unix time
-/// in milliseconds (u64). A release that does not know this request replies with other bytes.
+/// in milliseconds (u64).
 const TIME: &[u8] = b"\x01time";
 
 /// The interval at which the loop looks for servers whose reading is missing or older than `ASK_INTERVAL`.

@@ -56,7 +56,7 @@ const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") 
 /// The prefix of the `PeerControl` request, followed by a `LineageReport`.
 const REQUEST_PREFIX: &[u8] = b"\x01runs";
 /// The prefix of the reply, followed by the `RunMark` that the replying server has recorded for the asking
-/// one, if any. A release without the rollback check replies with other bytes and records nothing.
+/// one, if any.
 const REPLY_PREFIX: &[u8] = b"\x01remembered";
 
 /// Runs the rollback check for this server, and answers the checks of other servers.

@@ -32,7 +32,7 @@ use crate::tracked::TrackedKeys;
 /// bucket. A collision thus only costs an unnecessary read from the leader or a value that is not cached.
 const WRITE_BUCKETS: usize = 4096;
 /// The TTL limit for entries for which no server will send an invalidation, because the read was relayed by
-/// another server or answered by an older release.
+/// another server.
 const UNTRACKED_TTL_MAX: Duration = Duration::from_millis(100);
 /// Larger values are not cached, because each would evict many small ones.
 const CACHED_MAX_BYTES: usize = 64 * 1024;

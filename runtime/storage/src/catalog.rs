@@ -27,7 +27,7 @@ pub const FORMAT_VERSION: u32 = Capability::Basic.state_format();
 /// The format while tablets share rows after a split. The engine's layout is the same as in format 2.
 pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
 /// The format after the first write of [`Capability::Recache`]. The state is as in format 3, but the log has
-/// commands that older releases do not know.
+/// new commands.
 pub const FORMAT_WITH_RECACHE: u32 = Capability::Recache.state_format();
 /// The format after the first script, published message or stream.
 pub const FORMAT_WITH_SCRIPTS: u32 = Capability::Scripts.state_format();

@@ -11,9 +11,8 @@
 //!
 //! The last item may carry the leader's `value_max_bytes`, so that all replicas refuse the same writes
 //! regardless of their own configuration (R1). That item is a conditional delete whose version is
-//! `LIMIT_MARK` plus the limit. No record ever has such a version, so older releases apply the item without
-//! effect, and it blocks neither an upgrade nor a rollback. The item's retry flag, which those releases
-//! ignore, means that the entry has a budget ([`EntryTerms`]).
+//! `LIMIT_MARK` plus the limit. No record ever has such a version, so the item cannot be mistaken for a real
+//! delete. The item's retry flag means that the entry has a budget ([`EntryTerms`]).
 //!
 //! *Invariant:* as in [`dkc_kv::codec`], decoding is bounds-checked, copies no keys or values, and makes no
 //! large allocation for a false length.

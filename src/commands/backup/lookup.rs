@@ -1,7 +1,6 @@
 //! Finds the backup that a command names, with or without `--from`.
 //!
-//! *Invariant:* a name in the default directory means that backup, as in earlier releases. No other place is
-//! then contacted.
+//! *Invariant:* a name in the default directory means that backup. No other place is then contacted.
 
 use dkc_base::text::join;
 

@@ -13,7 +13,7 @@ use crate::ui::{Listing, numbers};
 pub struct NodeWorkers(BTreeMap<NodeName, Vec<WorkerStatus>>);
 
 impl NodeWorkers {
-    /// Takes the replies to `ControlRequest::Workers`. A node of an earlier release refuses that request.
+    /// Takes the replies to `ControlRequest::Workers`. A node that has refused it is left out.
     pub fn of(replies: Vec<(NodeName, ControlReply)>) -> NodeWorkers {
         let reported = replies.into_iter().filter_map(|(node, reply)| match reply {
             ControlReply::Workers(workers) => Some((node, workers)),

@@ -80,8 +80,7 @@ async fn on_running<T, F: Future<Output = Result<T, WorldError>>>(
     replies.into_iter().flatten().collect()
 }
 
-/// Collects the slow commands, hot keys, big keys and busy clients of a cluster from its slaves. A slave that
-/// runs an earlier release is left out.
+/// Collects the slow commands, hot keys, big keys and busy clients of a cluster from its slaves.
 pub async fn activity(
     world: &World,
     inventory: &Inventory,

@@ -114,7 +114,7 @@ fn a_rendered_file_is_read_back_as_it_was() {
     assert_eq!(parse(SERVER).unwrap().to_yaml(), SERVER);
 }
 
-/// A node whose program alone was upgraded can read the previous release's file.
+/// A node whose program alone was upgraded can read its old file.
 #[test]
 fn a_retired_parameter_is_read_with_a_warning_and_not_written() {
     let before = SERVER.replacen("  memory_bytes: 268435456", "  cache_bytes: 16777216", 1);

@@ -84,7 +84,7 @@ pub enum ControlRequest {
     /// Returns this node's status, without contacting other nodes.
     Status {
         /// Allows a server in a large ring to omit details that the meta group's voters report (see
-        /// [`ServerStatus::is_brief`]). Earlier releases ignore it.
+        /// [`ServerStatus::is_brief`]).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_brief: bool,
     },
@@ -231,7 +231,7 @@ pub enum ControlRequest {
     },
     /// Returns the tokens and enrolled slaves that this node knows, and the slaves that are connected to it.
     Tokens {
-        /// Omits the tokens, and the enrolled slaves that are not connected. Earlier releases ignore it.
+        /// Omits the tokens, and the enrolled slaves that are not connected.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_brief: bool,
     },
@@ -311,7 +311,7 @@ pub enum ControlRequest {
         /// How long the connection stays open after this request, at most ten minutes. 0 closes it now.
         keep_ms: u64,
     },
-    /// Returns the status of the node's background workers. Earlier releases refuse it.
+    /// Returns the status of the node's background workers.
     Workers,
 }
 

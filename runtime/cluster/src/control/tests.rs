@@ -177,7 +177,7 @@ fn the_json_of_a_status_never_changes() {
             r#""operations":5,"client_connections":1,"latency":{"counts":[],"sum_us":0},"reloads_pairs":true}}"#
         ),
     );
-    // This is the JSON of the previous release.
+    // The status of an old slave lacks the newer fields.
     let before = r#"{"id":0,"listeners":[],"servers":[],"operations":5,"client_connections":1}"#;
     let before: SlaveStatus = serde_json::from_str(before).unwrap();
     assert_eq!((before.latency, before.reloads_pairs), (Latency::default(), false));

@@ -156,7 +156,7 @@ pub enum FeedRequest {
     Certify(NodeUuid, Bytes, Vec<Namespace>),
     /// Like `Changes`, in this form.
     ChangesIn(ChangeForm, ChangesRequest),
-    /// Gives the servers the last check of the continuous backup with this name. Earlier releases refuse it.
+    /// Gives the servers the last check of the continuous backup with this name.
     ReportCheck(String, BackupCheck),
     /// Asks a standby about its link to the primary. The reply is [`FeedReply::Link`].
     Link,

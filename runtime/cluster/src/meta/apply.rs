@@ -78,8 +78,8 @@ impl MetaState {
             MetaCommand::RevokeSlave { uuid, id, by } => self.revoke_slave(*uuid, *id, by),
             MetaCommand::IssueToken { token, now_ms } => self.issue_token(token, *now_ms, false),
             MetaCommand::IssueReusableToken { token, now_ms } => {
-                // Earlier releases cannot read this log entry, even if it is refused. Decoding the raised
-                // version sets both flags, so both are set here too, to keep all replicas equal.
+                // This log entry needs a newer format, even if it is refused. Decoding the raised version
+                // sets both flags, so both are set here too, to keep all replicas equal.
                 (self.has_reusable_tokens, self.has_planned_merge) = (true, true);
                 self.issue_token(token, *now_ms, true)
             }

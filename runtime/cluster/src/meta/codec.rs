@@ -30,7 +30,7 @@ const STATE_WITH_TOKENS: u8 = 4;
 const STATE_WITH_SLAVE_PAGES: u8 = 5;
 
 /// The state version after the first `PlannedMerge`. It has the layout of the previous version, and only
-/// keeps earlier releases away from a log that they cannot read.
+/// records that the log may contain that command.
 const STATE_WITH_PLANS: u8 = 6;
 
 /// The state version that also appends the progress of a change of the number of replicas.
@@ -121,8 +121,8 @@ pub(crate) fn decode_versioned<T: DeserializeOwned>(what: &'static str, bytes: &
 }
 
 impl MetaState {
-    /// Returns the lowest format version that can represent this state. Earlier releases can therefore read
-    /// the state until a newer feature is used.
+    /// Returns the lowest format version that can represent this state. The version therefore rises only when
+    /// a newer feature is used.
     pub fn format_version(&self) -> u8 {
         if self.maintenance.is_some() {
             STATE_WITH_MAINTENANCE

@@ -30,7 +30,7 @@ impl MetaState {
         self.maintenance.as_ref().is_some_and(|nodes| nodes.contains(&node))
     }
 
-    /// Raises the state's format version, because earlier releases cannot read a log with `SetMaintenance`,
+    /// Raises the state's format version, because earlier formats do not allow a log with `SetMaintenance`,
     /// even if the command was refused.
     pub(super) fn note_maintenance_command(&mut self) -> &mut BTreeSet<NodeUuid> {
         self.note_zone_command();

@@ -92,7 +92,7 @@ pub struct MetaState {
     /// SERVICEOUT, MERGE or NOSUSPENDMERGE clears it.
     is_automerge_held: bool,
     /// The revoked identities and access ids of slaves. `codec.rs` appends them to the encoded state only
-    /// after the first revocation, so that earlier releases can read the state until then.
+    /// after the first revocation, so that the state keeps its earlier format until then.
     #[serde(skip)]
     revoked: BTreeMap<NodeUuid, RevokedSlave>,
     /// The tablet splits. Like `revoked`, they are appended to the encoded state only from the first split
@@ -103,7 +103,7 @@ pub struct MetaState {
     /// on.
     #[serde(skip)]
     tokens: Tokens,
-    /// Whether the log may contain a `PlannedMerge`, which earlier releases cannot read. The flag is not
+    /// Whether the log may contain a `PlannedMerge`, which earlier formats do not allow. The flag is not
     /// encoded as a field. It raises the state's format version, from which decoding restores it.
     #[serde(skip)]
     has_planned_merge: bool,

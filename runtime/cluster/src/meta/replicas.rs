@@ -45,9 +45,9 @@ impl RingMap {
 }
 
 impl MetaState {
-    /// Raises the state's format version, because earlier releases cannot read a log with `SetReplicas`,
-    /// even if the command was refused. Decoding that version also sets `has_planned_merge`, so it is set
-    /// here too, to keep all replicas equal.
+    /// Raises the state's format version, because earlier formats do not allow a log with `SetReplicas`, even
+    /// if the command was refused. Decoding that version also sets `has_planned_merge`, so it is set here
+    /// too, to keep all replicas equal.
     pub(super) fn note_replica_command(&mut self) {
         self.has_planned_merge = true;
         self.replica_change.get_or_insert(ReplicaChange::Settled);

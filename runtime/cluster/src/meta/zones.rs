@@ -34,7 +34,7 @@ impl RingMap {
 }
 
 impl MetaState {
-    /// Raises the state's format version, because earlier releases cannot read a log with `SetZones`, even if
+    /// Raises the state's format version, because earlier formats do not allow a log with `SetZones`, even if
     /// the command was refused. Decoding that version sets the flags of the earlier versions, so they are set
     /// here too, to keep all replicas equal.
     pub(super) fn note_zone_command(&mut self) {

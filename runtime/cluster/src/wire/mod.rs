@@ -332,8 +332,7 @@ pub struct Request {
     pub is_retry: bool,
     /// Whether a value above [`REPLY_BOUNDED_MAX_BYTES`] is replaced by [`Answer::TooLarge`].
     ///
-    /// This also applies to a write that returns a record, which the sender can read afterwards. For such
-    /// writes, servers of earlier releases send the whole record.
+    /// This also applies to a write that returns a record, which the sender can read afterwards.
     pub reply_is_bounded: bool,
     /// Whether the sender caches the record and wants one `Kind::Invalidate` when it changes.
     pub is_tracked: bool,
@@ -411,8 +410,7 @@ pub enum Answer {
     /// The write was not executed, because the tablet has no room for another session. It would accept the
     /// write without a session.
     ///
-    /// This is encoded as a refusal with a fixed text, which a slave of an earlier release passes on to its
-    /// application.
+    /// This is encoded as a refusal with a fixed text.
     NoSession,
     /// The command was not executed. The sender should try `leader`, or fetch a newer ring map.
     NotLeader {

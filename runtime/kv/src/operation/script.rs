@@ -68,11 +68,11 @@ impl From<CallerOnWire> for Caller {
     }
 }
 
-/// A seed with all these bits set asks for a trace. Earlier releases ignore the request, whereas they would
-/// refuse a call with an additional field.
+/// A seed with all these bits set asks for a trace. The request has no field of its own, because a server of
+/// 0.5.0 would refuse such a call.
 const TRACE_BITS: u64 = 0xffff_ffff_0000_0000;
 
-/// Follows the return value in the answer of a script that needs one slot. Earlier releases skip it.
+/// Follows the return value in the answer of a script that needs one slot.
 const ONE_SLOT_MARK: Value = Value::Boolean(true);
 
 /// The work that a script leaves to the slave, because a tablet runs it in only one database.
@@ -88,7 +88,7 @@ impl DatabaseRequest {
     const RUN_IN: Value = Value::Word(Bytes::from_static(b"select"));
     const FLUSH_OTHERS: Value = Value::Word(Bytes::from_static(b"flushall"));
 
-    /// Adds the request to the result of [`Script::answer`], as a map. Earlier releases skip it.
+    /// Adds the request to the result of [`Script::answer`], as a map.
     pub fn add_to(self, answer: &mut Value) {
         let Value::Array(parts) = answer else { return };
         parts.push(Value::Map(match self {

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use crate::machine::Applier;
 
-/// The prefix that marks the body of a `PeerControl` frame as a [`ReplicaMessage`]. A server with an older
-/// release does not know the prefix. The sender cannot parse that server's reply, and treats it as no answer.
+/// The prefix that marks the body of a `PeerControl` frame as a [`ReplicaMessage`]. The sender treats a reply
+/// that it cannot parse as no answer.
 const PREFIX: &[u8] = b"\x01replica";
 
 /// The in-memory state that one replica keeps for repairs.

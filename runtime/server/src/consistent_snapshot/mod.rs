@@ -81,10 +81,9 @@ enum Step {
     Confirm = 2,
     /// Drop this server's part of the consistent snapshot.
     Drop = 3,
-    /// Restart the idle timeout, because the backup is reading another server. Earlier releases ignore it.
+    /// Restart the idle timeout, because the backup is reading another server.
     Keep = 4,
-    /// Pause the decisions of transactions until `Confirm`, and resolve the committed ones. Earlier releases
-    /// ignore it.
+    /// Pause the decisions of transactions until `Confirm`, and resolve the committed ones.
     Drain = 5,
 }
 
@@ -462,8 +461,7 @@ fn encode_answer(answer: &Result<Vec<SnapshotRange>, SnapshotFailure>) -> Bytes 
     body.freeze()
 }
 
-/// Decodes a reply. Returns `None` if it is invalid, for example because the sender runs a release without
-/// backups.
+/// Decodes a reply. Returns `None` if it is invalid.
 fn decode_answer(body: &[u8]) -> Option<Result<Vec<SnapshotRange>, SnapshotFailure>> {
     let (tag, rest) = body.strip_prefix(SNAPSHOT)?.split_first()?;
     match tag {

@@ -64,8 +64,7 @@ impl Snapshots {
     }
 
     /// Takes a snapshot of the key's tablet on its leader, which it finds by asking each voter in turn.
-    /// Returns `None` if no leader is reachable, during a split or before `ring` shows it, or if the leader
-    /// runs a release without these snapshots.
+    /// Returns `None` if no leader is reachable, during a split, or before `ring` shows the split.
     pub async fn take(&self, ring: &RingMap, key: &Key) -> Option<SnapshotId> {
         self.take_slot(ring, slot_of(&key.namespace, &key.bytes)).await
     }

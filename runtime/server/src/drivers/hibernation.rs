@@ -54,8 +54,7 @@ const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
 /// measure the round-trip time.
 const BEATS_PER_ANSWER: u32 = 4;
 
-/// The prefix of a `PeerControl` that asks a follower to hibernate. A release without hibernation replies
-/// with other bytes, so the group stays awake.
+/// The prefix of a `PeerControl` that asks a follower to hibernate.
 const HIBERNATE: &[u8] = b"\x01rest";
 const BEAT: &[u8] = b"\x01beat";
 /// The reply with which a replica agrees to hibernate.

@@ -220,8 +220,7 @@ impl Resp {
     /// element may arrive right after the read.
     async fn may_have_element(&self, pop: &Operation, checks: &[Operation]) -> bool {
         match &pop.act {
-            // A pop across slots needs no log entry if it changes nothing. Older servers must refuse it at
-            // once.
+            // A pop across slots needs no log entry if it changes nothing.
             _ if !self.is_in_one_slot(pop.keys()) => return true,
             Act::Stream(StreamAct::ReadGroup { after, .. }) if after.iter().all(Option::is_none) => {}
             Act::Stream(_) => return true,

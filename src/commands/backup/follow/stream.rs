@@ -248,8 +248,7 @@ impl Stream<'_> {
         self.wait(started + interval, progress).await
     }
 
-    /// Sends the last check to the servers. A failure is ignored, because the report is repeated, and a
-    /// server of an earlier release refuses it.
+    /// Sends the last check to the servers. A failure is ignored, because the report is repeated.
     async fn report_check(
         &self,
         feed: &mut FeedClient<'_>,

@@ -41,7 +41,7 @@ pub struct Connection {
 
 impl Connection {
     /// Returns the connection with state, or opens one to the first slave that serves the namespace. Returns
-    /// `None` if no such slave answers, or if it runs an earlier release.
+    /// `None` if no such slave answers.
     pub async fn find(
         session: &mut Session,
         cluster: &ClusterName,

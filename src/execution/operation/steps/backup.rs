@@ -170,7 +170,7 @@ impl Servers<'_> {
         Ok(progress)
     }
 
-    /// Returns the snapshot's position in the change feed. Servers of earlier releases know none.
+    /// Returns the snapshot's position in the change feed, if the servers report it.
     async fn snapshot_position(&self, snapshot: u64, parts: &[SnapshotPart]) -> Option<FeedPosition> {
         let (by_node, request) =
             (self.endpoints_by_node().await, FeedRequest::SnapshotPosition(snapshot).to_control());
@@ -260,7 +260,7 @@ impl Servers<'_> {
     }
 
     /// Tells a few servers that the backup is complete, for their metrics. A failure does not fail the
-    /// backup, and servers of earlier releases do not know the request.
+    /// backup.
     async fn report_backup(&self, taken_at_ms: u64) {
         let request = ControlRequest::BackupDone { taken_at_ms };
         let recorders = self.endpoints.iter().take(BACKUP_RECORDERS);

@@ -16,7 +16,7 @@ use super::{Execution, StepError};
 
 impl Servers<'_> {
     /// Sends one heartbeat for the operation to every server. Errors are ignored, because a server may be
-    /// down or run an earlier release.
+    /// down.
     pub async fn send_lock_heartbeat(&self, id: OperationId) {
         let request = ControlRequest::HoldOperation { id };
         let heartbeats =

@@ -109,7 +109,7 @@ impl Servers<'_> {
         result
     }
 
-    /// Errors are ignored, because a server may be down or run an earlier release.
+    /// Errors are ignored, because a server may be down.
     async fn send_heartbeat(&self, endpoint: &Endpoint, number: u64) {
         let request = FeedRequest::Order(number, Order::Heartbeat).to_control();
         let _ = self.request(endpoint, &request, ANSWER_TIMEOUT).await;

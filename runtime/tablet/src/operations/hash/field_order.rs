@@ -1,7 +1,7 @@
 //! Returns the fields of a small hash in insertion order, as Redis does. The hash's entry `o` lists a short
 //! digest of each field in that order.
 //!
-//! *Invariant:* the entry affects only the order of answers, so a release that does not maintain it does no
+//! *Invariant:* the entry affects only the order of answers, so an outdated entry in an old hash does no
 //! harm. Fields that are missing from it come first.
 
 use bytes::Bytes;

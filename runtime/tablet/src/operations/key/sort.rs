@@ -44,8 +44,8 @@ impl<R: Rows> View<'_, R> {
         let mut look_up = |pattern: &[u8], element: &Bytes, is_weight: bool| {
             let found = self.look_up(key, pattern, element)?;
             let length = found.as_ref().map_or(0, Bytes::len);
-            // Releases before trees count the sort weights against the size limit of the answer. A replica
-            // may run such a release until the tablet uses trees, and all must decide alike (R1).
+            // Until the tablet uses trees, the sort weights count against the size limit of the answer. The
+            // replay of an old log must keep that rule, so that all replicas decide alike (R1).
             if !is_weight || !self.tablet.uses_trees() {
                 bytes += length;
             } else if sort.by.is_some() {
