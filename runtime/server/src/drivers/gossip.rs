@@ -46,8 +46,7 @@ impl Gossip {
         Gossip { node, liveness, loads, transport, answer: Mutex::default() }
     }
 
-    /// Keeps asking a voter of the meta group for gossip while this server's peer set lacks some servers. It
-    /// also keeps asking after a reply from a release without gossip, to notice when that voter is upgraded.
+    /// Keeps asking a voter of the meta group for gossip while this server's peer set lacks some servers.
     /// Never returns.
     pub async fn run(self: Arc<Self>) {
         // Each server asks a different voter first, depending on its id, to spread the load. It moves to the
@@ -55,7 +54,7 @@ impl Gossip {
         let mut next_voter = self.node.0 as usize;
         loop {
             let peer_set = self.transport.peer_set();
-            let is_needed = !peer_set.is_whole || self.liveness.is_told_nothing();
+            let is_needed = !peer_set.is_whole;
             let voter = peer_set.voters.iter().nth(next_voter % peer_set.voters.len().max(1));
             let is_settled = match voter.filter(|_| is_needed) {
                 Some(voter) => self.query(*voter).await,
@@ -79,13 +78,11 @@ impl Gossip {
     async fn query(&self, voter: NodeId) -> bool {
         let pending = self.transport.ask_control(voter, GOSSIP_REQUEST.into(), ASK_TIMEOUT);
         let Ok(Ok(answer)) = tokio::time::timeout(ASK_TIMEOUT, pending).await else { return false };
-        let Some(seen) = answer.strip_prefix(GOSSIP_REQUEST) else {
-            self.liveness.hear(None);
-            return true;
+        let Some(gossip) = answer.strip_prefix(GOSSIP_REQUEST).and_then(GossipSummary::decode) else {
+            return false;
         };
-        let Some(gossip) = GossipSummary::decode(seen) else { return false };
         self.transport.hear_oldest_wire(gossip.oldest_wire);
-        self.liveness.hear(Some(gossip));
+        self.liveness.hear(gossip);
         true
     }
 

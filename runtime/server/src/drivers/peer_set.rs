@@ -11,7 +11,6 @@ use dkc_platform::worker;
 use dkc_raft::{PeerSet, Transport};
 
 use crate::state::known_ring::KnownRing;
-use crate::state::liveness::Liveness;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
@@ -24,7 +23,6 @@ pub struct PeerSetKeeper {
     pub ring: Arc<KnownRing>,
     pub meta: Arc<MetaGroup>,
     pub replicas: Arc<Replicas>,
-    pub liveness: Arc<Liveness>,
     pub transport: Arc<Transport>,
 }
 
@@ -55,7 +53,7 @@ impl PeerSetKeeper {
 
     fn update_peer_set(&self, placed: &BTreeSet<NodeId>) {
         let (others, voters) = (self.transport.others(), self.meta.group().voters_from_start());
-        if self.liveness.is_told_nothing() || !dkc_net::is_large(others.len() + 1) {
+        if !dkc_net::is_large(others.len() + 1) {
             return self.transport.set_peer_set(PeerSet::of_all(&others, &voters));
         }
         let mut sharing = placed.clone();

@@ -284,7 +284,6 @@ impl Server {
             ring: self.ring.clone(),
             meta: self.meta.clone(),
             replicas: self.replicas.clone(),
-            liveness: self.liveness.clone(),
             transport: self.transport.clone(),
         }
     }

@@ -47,16 +47,6 @@ const UNUSED_POLLS: usize = if cfg!(feature = "simulation") { 2 } else { 30 };
 /// is long enough to try several voters of the meta group.
 const GOSSIP_AGE_MAX: Duration = Duration::from_secs(8);
 
-/// The last reply to a request for gossip.
-#[derive(Default)]
-enum GossipReply {
-    #[default]
-    Pending,
-    /// The voter of the meta group that answered runs a release that does not support gossip.
-    Unsupported,
-    Summary(Instant, GossipSummary),
-}
-
 pub struct Liveness {
     node: NodeId,
     transport: Arc<Transport>,
@@ -68,7 +58,8 @@ pub struct Liveness {
     since: Instant,
     /// The time at which each peer last announced a full disk.
     full: Mutex<BTreeMap<NodeId, Instant>>,
-    gossip: Mutex<GossipReply>,
+    /// The latest gossip, and when it arrived.
+    gossip: Mutex<Option<(Instant, GossipSummary)>>,
     /// Each connection that another server has opened to this one holds a clone.
     incoming: Arc<()>,
 }
@@ -109,21 +100,14 @@ impl Liveness {
     /// Applies `read` to the latest gossip. Returns `None` if there is no recent gossip.
     pub fn with_gossip<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
         match &*self.gossip.lock() {
-            GossipReply::Summary(at, gossip) if at.elapsed() < GOSSIP_AGE_MAX => Some(read(gossip)),
+            Some((at, gossip)) if at.elapsed() < GOSSIP_AGE_MAX => Some(read(gossip)),
             _ => None,
         }
     }
 
-    /// Stores a voter's gossip. `None` means that the voter runs a release without gossip.
-    pub fn hear(&self, gossip: Option<GossipSummary>) {
-        *self.gossip.lock() =
-            gossip.map_or(GossipReply::Unsupported, |gossip| GossipReply::Summary(Instant::now(), gossip));
-    }
-
-    /// Returns whether the last voter of the meta group that answered runs a release without gossip. This
-    /// server must then connect to all other servers to learn their state.
-    pub fn is_told_nothing(&self) -> bool {
-        matches!(*self.gossip.lock(), GossipReply::Unsupported)
+    /// Stores a voter's gossip.
+    pub fn hear(&self, gossip: GossipSummary) {
+        *self.gossip.lock() = Some((Instant::now(), gossip));
     }
 
     /// Returns the servers that are down or decline leadership, for gossip. A server counts as down only
@@ -145,7 +129,7 @@ impl Liveness {
             return None;
         }
         Some(match &*self.gossip.lock() {
-            GossipReply::Summary(at, gossip) if !self.is_watched(node) => match gossip.hindered.get(&node) {
+            Some((at, gossip)) if !self.is_watched(node) => match gossip.hindered.get(&node) {
                 Some(UnavailableReason::Down { silent }) => silent.saturating_add(at.elapsed()),
                 _ => at.elapsed(),
             },

@@ -284,13 +284,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     let brief = status(&last, true);
     assert!(brief.is_brief && brief.members.len() <= 2 * brief.tablets.len() + 4, "{brief:?}");
     let connections = || server(&last).transport().connections();
-    // Simulate a voter that answers this server as an earlier release would.
-    let is_fully_connected = || {
-        server(&last).liveness().hear(None);
-        connections() == servers as usize - 1
-    };
-    ring.until("told nothing, a server connects to all", is_fully_connected).await;
-    ring.until("and to few again", || connections() < brief.members.len()).await;
+    ring.until("a server connects to few others", || connections() < brief.members.len()).await;
 
     let entry = ring.cluster.fresh();
     let node = entry.node_id;
