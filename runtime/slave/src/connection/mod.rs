@@ -215,9 +215,10 @@ impl<P: Protocol> Connection<'_, P> {
             next = Next::Alone(request);
         }
         self.last_batch_length = batch.targets().len();
+        let has_writes = batch.has_writes();
         if let Next::MultiGet = next {
             self.get_directly().await;
-        } else if batch.has_dependencies() {
+        } else if batch.has_dependencies() && (self.service.upstream.is_some() || !batch.is_sequence) {
             Box::pin(self.prepare_and_execute(batch)).await;
         } else {
             self.carry_out(batch).await;
@@ -225,8 +226,13 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let is_last_unanswered = self.held.is_some() || matches!(next, Next::Alone(_));
         self.protocol.finish_replies(is_last_unanswered, &mut self.output);
-        // Send the replies even if a request runs alone next, because it may block for a long time.
-        self.write().await;
+        // A few replies to reads share a system call with those of the next batch. Send the replies if a request
+        // runs alone next, because it may block for a long time.
+        let is_continued = self.held.is_some() && matches!(next, Next::Continue);
+        let is_small = self.window.expects_small_values() && self.output.len() <= READ_BYTES;
+        if has_writes || !is_continued || !is_small {
+            self.write().await;
+        }
         match next {
             Next::Read(_) if self.skipped.is_some() => Ok(false),
             Next::Read(bytes_min) => self.read(bytes_min).await,
