@@ -91,6 +91,11 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         None
     }
 
+    /// Returns the work that must be done before the requests that have been parsed so far are executed.
+    fn prepare_requests(&mut self) -> Option<BoxFuture<'_, ()>> {
+        None
+    }
+
     /// Returns whether the follow-up from [`Self::next`] may create or change the key, as for memcached's
     /// `mg` with the flag `N` or `R`. The request is then ordered like a write, and later requests for its
     /// key wait for the next batch.

@@ -215,6 +215,10 @@ impl<P: Protocol> Connection<'_, P> {
             next = Next::Alone(request);
         }
         self.last_batch_length = batch.targets().len();
+        if let Some(preparation) = self.protocol.prepare_requests() {
+            self.service.timeouts.note(&self.wait_state, WaitReason::NotWaiting);
+            preparation.await;
+        }
         let has_writes = batch.has_writes();
         if let Next::MultiGet = next {
             self.get_directly().await;

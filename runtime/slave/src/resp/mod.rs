@@ -207,7 +207,7 @@ pub(super) enum Alone {
     Server(dkc_resp::Request),
     FlushAll,
     /// Prepares the command in `Resp::held`: waits for the end of `CLIENT PAUSE`, reloads outdated ACL users
-    /// and function libraries, and registers the given keys for `CLIENT TRACKING`.
+    /// and function libraries, and notes the given keys for `CLIENT TRACKING`.
     Prepare(Vec<Bytes>),
     Watch {
         keys: Vec<Bytes>,
@@ -333,6 +333,11 @@ impl Protocol for Resp {
 
     fn take_deferred(&mut self) -> Option<Alone> {
         self.take_deferred_watch()
+    }
+
+    fn prepare_requests(&mut self) -> Option<BoxFuture<'_, ()>> {
+        let keys = self.take_unregistered()?;
+        Some(Box::pin(self.register_tracked(keys)))
     }
 
     fn is_barrier(answer: &Answer) -> bool {
@@ -579,13 +584,16 @@ impl Resp {
         let keys = self.keys_to_track(&request);
         let is_paused = self.service.common.clients.paused_until(|| self.is_write(&request)).is_some();
         if is_paused
-            || !keys.is_empty()
+            || (!keys.is_empty() && !self.may_track_now())
             || !self.is_user_fresh()
             || self.lacks_library(&request)
             || self.must_check_default(&request)
         {
             self.held = Some(Box::new((args, request)));
             return ParseOutcome::Alone(Alone::Prepare(keys));
+        }
+        if !keys.is_empty() {
+            self.track(keys);
         }
         self.begin(args, request)
     }
@@ -676,6 +684,10 @@ impl Resp {
                 }
             }
             dkc_resp::Request::Subscription(change) => ParseOutcome::Alone(Alone::Subscription(change)),
+            // It precedes each read of some clients, so it must not end their batch.
+            dkc_resp::Request::Connection(ConnectionCommand { name: "client|caching", words }) => {
+                fixed_reply(self.client_caching(&words[0]).unwrap_or_else(Value::error))
+            }
             dkc_resp::Request::Flush if self.command == FLUSH_ALL => ParseOutcome::Alone(Alone::FlushAll),
             dkc_resp::Request::Channels(_)
             | dkc_resp::Request::Scan(_)

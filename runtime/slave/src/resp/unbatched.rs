@@ -105,7 +105,7 @@ impl Resp {
     }
 
     /// Makes the command in `held` ready to run. It waits for the end of `CLIENT PAUSE`, reloads the function
-    /// libraries and the connection's ACL user if necessary, and registers `keys` for `CLIENT TRACKING`.
+    /// libraries and the connection's ACL user if necessary, and notes `keys` for `CLIENT TRACKING`.
     async fn prepare(&mut self, keys: Vec<Bytes>, wait_state: &WaitState, output: &mut Output) {
         let is_write = self.held.as_ref().is_some_and(|held| self.is_write(&held.1));
         wait_state.set_idle(true);
@@ -126,7 +126,7 @@ impl Resp {
             self.transaction.mark_aborted();
             request = Request::Known(Value::error(reason));
         }
-        self.track(keys).await;
+        self.track(keys);
         // A health check keeps its connection during an outage, with the rights that were read last.
         let is_health_check = self.user.is_some()
             && super::connection::default_user::is_greeting(&request)

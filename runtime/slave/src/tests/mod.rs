@@ -29,6 +29,7 @@ mod redis_newer;
 mod refusals;
 mod reply_modes;
 mod restore;
+mod round_trips;
 mod runs;
 mod scan;
 mod size_limits;

@@ -39,6 +39,9 @@ pub struct Tracking {
     broadcast: Option<(Vec<Bytes>, Sources)>,
     /// `None` if another connection receives the invalidations.
     own_writes: Option<Box<OwnWrites>>,
+    /// The keys of the parsed reads, which are registered together before those reads run.
+    unregistered: Vec<Key>,
+    has_unanswered_write: bool,
 }
 
 /// Keeps the `BCAST` polling task alive for each database that the client has selected while it was tracking.
@@ -144,7 +147,15 @@ impl Resp {
                 }
                 let own_writes =
                     redirect.as_ref().is_none_or(|other| other.id == self.client.id).then(Box::default);
-                Some(Tracking { sink, opts_in, has_opted: false, broadcast, own_writes })
+                Some(Tracking {
+                    sink,
+                    opts_in,
+                    has_opted: false,
+                    broadcast,
+                    own_writes,
+                    unregistered: Vec::new(),
+                    has_unanswered_write: false,
+                })
             }
             _ => return Err(SYNTAX.into()),
         };
@@ -289,22 +300,39 @@ impl Resp {
         }
     }
 
+    /// Returns whether a read that is parsed now may be registered before the earlier commands have run. A
+    /// write among them would end the registration before the read.
+    pub(super) fn may_track_now(&self) -> bool {
+        self.tracking.as_ref().is_none_or(|tracking| !tracking.has_unanswered_write)
+    }
+
+    /// Adds keys to the next [`Self::register_tracked`].
+    pub(super) fn track(&mut self, keys: Vec<Bytes>) {
+        if let Some(tracking) = &mut self.tracking {
+            let key = |bytes| Key { namespace: self.namespace.clone(), bytes };
+            tracking.unregistered.extend(keys.into_iter().map(key));
+        }
+    }
+
+    pub(super) fn take_unregistered(&mut self) -> Option<Vec<Key>> {
+        Some(std::mem::take(&mut self.tracking.as_mut()?.unregistered)).filter(|keys| !keys.is_empty())
+    }
+
     /// Registers the keys for invalidations, locally and with the servers. It sends a plain get with
     /// `is_tracked` for each key, which makes the server track a key of any type. If a registration fails,
     /// the slave tells the client to drop its whole cache.
-    pub(super) async fn track(&self, keys: Vec<Bytes>) {
+    pub(super) async fn register_tracked(&self, keys: Vec<Key>) {
         let (Some(Tracking { sink, .. }), tracked) = (&self.tracking, &self.service.read_cache.own.tracked)
         else {
             return;
         };
         for keys in keys.chunks(BATCH_MAX) {
-            let get = |bytes: &Bytes| {
-                let key = Key { namespace: self.namespace.clone(), bytes: bytes.clone() };
-                tracked.note(&key, sink);
+            let get = |key: &Key| {
+                tracked.note(key, sink);
                 Call {
                     is_tracked: true,
                     reply_is_bounded: true,
-                    ..Call::from(Command::Read(Read::Get { key }))
+                    ..Call::from(Command::Read(Read::Get { key: key.clone() }))
                 }
             };
             let outcomes = self.service.router.execute_all(keys.iter().map(get).collect()).await;

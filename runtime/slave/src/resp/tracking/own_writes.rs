@@ -2,8 +2,8 @@
 //! so the connection invalidates the written keys itself and sends those messages together with the reply.
 //!
 //! *Invariant:* no invalidation is written between the registration of a read and its reply. The client would
-//! otherwise cache a key that is no longer tracked. A registration runs outside a batch, so all earlier
-//! writes have been handled by then.
+//! otherwise cache a key that is no longer tracked. A read that follows a write therefore starts a new batch,
+//! and is registered only after that write has been answered.
 
 use bytes::Bytes;
 use dkc_kv::operation::Act;
@@ -47,7 +47,10 @@ fn may_change_its_keys(operation: &&Operation) -> bool {
 
 impl Resp {
     pub(crate) fn note_own_writes(&mut self, request: &Request) {
-        let Some(Tracking { own_writes: Some(writes), .. }) = &mut self.tracking else { return };
+        let is_write = self.is_write(request);
+        let Some(tracking) = &mut self.tracking else { return };
+        tracking.has_unanswered_write |= is_write;
+        let Some(writes) = &mut tracking.own_writes else { return };
         let key = |bytes: &Bytes| Key { namespace: self.namespace.clone(), bytes: bytes.clone() };
         let mut queued = self.transaction.operations().filter(may_change_its_keys).peekable();
         writes.last = Some(match request {
@@ -66,9 +69,9 @@ impl Resp {
 
     /// Appends the invalidations for the writes that have been answered.
     pub(crate) fn invalidate_own_writes(&mut self, is_last_unanswered: bool, output: &mut Output) {
-        let Some(Tracking { own_writes: Some(writes), sink, broadcast, .. }) = &mut self.tracking else {
-            return;
-        };
+        let Some(tracking) = &mut self.tracking else { return };
+        tracking.has_unanswered_write &= is_last_unanswered;
+        let Tracking { own_writes: Some(writes), sink, broadcast, .. } = tracking else { return };
         let mut answered = std::mem::take(&mut writes.earlier);
         answered.extend(writes.last.take_if(|_| !is_last_unanswered));
         if answered.is_empty() {
