@@ -113,8 +113,9 @@ impl Resp {
         let (checks, (unblock, mut unblocked)) = (readiness_checks(&blocking.operation), oneshot::channel());
         let (mut unblock, mut ticket, mut blocked) = (Some(unblock), None, None);
         let rights = |resp: &Resp| resp.user.as_ref().map(|(_, user)| user.rights());
-        let (allowed_by, mut is_turn) =
-            (rights(self), self.may_have_element(&blocking.operation, &checks).await);
+        let allowed_by = rights(self);
+        let mut is_turn = std::mem::take(&mut self.has_popped_at_once)
+            || self.may_have_element(&blocking.operation, &checks).await;
         let mut waiter: Option<Waiter<'_>> = None;
         let mut queues = LeaderQueues::new(service.clone());
         loop {
@@ -123,6 +124,7 @@ impl Resp {
                 let pop = Operations::one(self.namespace.clone(), blocking.operation.clone());
                 let outcome = self.write_through(pop.into_command()).await;
                 if !matches!(&outcome, Ok(Reply::Value(value)) if is_empty_reply(value)) {
+                    self.has_popped_at_once = blocked.is_none() && outcome.is_ok();
                     return self.write_command_outcome(outcome, output);
                 }
             }

@@ -143,6 +143,9 @@ pub(super) struct Resp {
     queued_words: QueuedWords,
     /// The words and the progress of the blocking command that is being executed, for a restart.
     blocked: Option<Box<(Vec<Bytes>, WaitProgress)>>,
+    /// Whether the last blocking command found an element without waiting. The queue then probably has more, so
+    /// the next one pops without a read first.
+    has_popped_at_once: bool,
     /// After a restart, the progress of the next command, which was blocked in the previous program.
     resumed_wait: Option<Box<WaitProgress>>,
     /// Counts the replies that the slave holds back while it defers a `WATCH`: those to the `WATCH`, and to
@@ -271,6 +274,7 @@ impl Protocol for Resp {
             transaction: Transaction::default(),
             queued_words: QueuedWords::default(),
             blocked: None,
+            has_popped_at_once: false,
             resumed_wait: None,
             preamble: Preamble::default(),
             postponed: None,

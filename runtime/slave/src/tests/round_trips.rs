@@ -42,3 +42,11 @@ async fn a_read_is_registered_after_the_writes_before_it() {
         assert_eq!(requests_of(setup, "get k1; set k1 1; get k1; get k2").await, "trwttrr", "{setup}");
     }
 }
+
+#[tokio::test]
+async fn a_blocking_pop_reads_first_unless_the_last_one_found_an_element_at_once() {
+    let pops = "rpush k a b c; blpop k 1; blpop k 1; blpop k 1";
+    assert_eq!(requests_of("select 0", pops).await, "wrwww");
+    let after_nothing = "rpush k1 a b; blpop k1 1; blpop other 0.001; blpop k1 1";
+    assert_eq!(requests_of("select 0", after_nothing).await, "wrwrw");
+}
