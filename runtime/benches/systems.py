@@ -141,10 +141,10 @@ def start_twemproxy(stack: ExitStack) -> Endpoint:
     return Endpoint("redis://", port, proxy.pids + redis.pids)
 
 
-def start_valkey(stack: ExitStack) -> Endpoint:
+def start_valkey(stack: ExitStack, *options: object) -> Endpoint:
     """Starts a primary with two replicas. Clients follow each write with `WAITAOF 1 1`."""
-    primary = start_redis(stack, "valkey-server", "--repl-diskless-sync-delay", 0)
-    replicas = [start_redis(stack, "valkey-server", "--replicaof", "127.0.0.1", primary.port) for _ in range(2)]
+    primary = start_redis(stack, "valkey-server", "--repl-diskless-sync-delay", 0, *options)
+    replicas = [start_redis(stack, "valkey-server", "--replicaof", "127.0.0.1", primary.port, *options) for _ in range(2)]
     run("redis-cli", "-p", primary.port, "wait", 2, START_SECONDS * 1000)
     return Endpoint("redis+waitaof://", primary.port, [server.pids[0] for server in (primary, *replicas)])
 
