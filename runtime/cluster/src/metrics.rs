@@ -38,7 +38,7 @@ macro_rules! metrics {
 metrics! {
     /// The metrics of a server as a whole.
     SERVER:
-    OPERATIONS = "dkc_operations_total", Counter, "Requests received, by kind (read or write).";
+    OPERATIONS = "dkc_operations_total", Counter, "Requests received, by kind (read or write). Each command of a writing transaction or pipeline counts as a write.";
     WRITE_LATENCY = "dkc_write_seconds", Histogram, "Write latency at the tablet's leader, from proposal to reply.";
     CONNECTIONS = "dkc_connections", Gauge, "Connections at the node port.";
     RELAYED = "dkc_relayed_total", Counter, "Requests forwarded for slaves that cannot reach the target server.";
