@@ -5,9 +5,9 @@
 //! scan sorts them. The table's random seed keeps clients from choosing colliding keys. No result depends on
 //! it (R1).
 //!
-//! The overlay is also the write cache of collections. It keeps their heads decoded, and encodes each once
-//! for the batch. A command copies a page at its first edit, so that it can be rolled back, and then edits
-//! that copy in place.
+//! The overlay is also the write cache of collections. It keeps their heads decoded until the batch ends or
+//! their rows are read. A command copies a page below the root at its first edit, so that it can be rolled back,
+//! and then edits that copy in place.
 //!
 //! *Invariant (R1):* a row counts with the size of its encoded value, in whichever form it is kept.
 
@@ -69,7 +69,7 @@ impl Overlay {
         self.write(row, value.map_or(Content::Removed, Content::Encoded));
     }
 
-    /// Writes a page after an edit. Unless the edit is [`PageEdit::Keep`], `page` is the row's current page.
+    /// Applies an edit to `page`, and writes the result to the row.
     pub fn edit_page(&mut self, row: &[u8], mut page: Page, edit: &PageEdit<'_>) {
         let hash = self.hasher.hash_one(row);
         let position = self.position(hash, row);
@@ -77,8 +77,8 @@ impl Overlay {
             && self.command.is_none_or(|command| changed.written_at > command.writes_before)
             && let Content::Page(own) = &mut changed.content
             && !matches!(edit, PageEdit::Keep)
+            && own.shares_bytes_with(&page)
         {
-            debug_assert!(page == *own, "the cursor is outdated");
             drop(page);
             let old_bytes = own.bytes().len();
             own.apply(edit);

@@ -20,6 +20,9 @@ const ENDS_BYTES: usize = 4 + 4;
 const CHILD_BYTES: usize = 8 + 8 + 4;
 /// The unused capacity that a page may take into the store, which counts only its length.
 const SPARE_MAX_BYTES: usize = 64;
+/// The most room that an edited page reserves for later edits. Budgets count only its length, so it never keeps
+/// more than twice as much unused.
+const GROWTH_BYTES: usize = 512;
 
 /// A key and its value.
 pub type Item<'a> = (&'a [u8], &'a [u8]);
@@ -300,6 +303,11 @@ impl Page {
         }
     }
 
+    /// Returns whether both are clones of one page.
+    pub fn shares_bytes_with(&self, other: &Page) -> bool {
+        std::ptr::eq(self.bytes(), other.bytes())
+    }
+
     /// Returns the bytes if no other clone shares them.
     #[inline]
     fn own_bytes(&mut self) -> Option<&mut Vec<u8>> {
@@ -323,6 +331,9 @@ impl Page {
         if data_at >= old_data_at {
             moves.reverse();
         }
+        if new_bytes > bytes.capacity() {
+            bytes.reserve_exact(new_bytes - bytes.len() + GROWTH_BYTES.min(new_bytes / 2));
+        }
         bytes.resize(new_bytes.max(bytes.len()), 0);
         for (part, target) in moves {
             if part.start != target {
@@ -330,6 +341,9 @@ impl Page {
             }
         }
         bytes.truncate(new_bytes);
+        if bytes.capacity() - new_bytes > 2 * GROWTH_BYTES {
+            bytes.shrink_to_fit();
+        }
         bytes[1..HEADER_BYTES].copy_from_slice(&(length as u32).to_be_bytes());
         let (ends, data) = bytes[new_ends_at..].split_at_mut(data_at - new_ends_at);
         let (new_ends, later_ends) = ends.split_at_mut(later_ends_at - new_ends_at);
@@ -387,6 +401,16 @@ mod tests {
     fn keys() -> impl Strategy<Value = Vec<u8>> {
         (0..20_usize, proptest::collection::vec(0..2_u8, 0..6))
             .prop_map(|(common, rest)| [vec![1; common], rest].concat())
+    }
+
+    #[test]
+    fn an_edited_page_keeps_little_unused_memory() {
+        let (mut page, large) = (Page::new(0, &[(b"a", b"")]), vec![0; 1 << 20]);
+        for (range, value) in [(0..1, &large[..]), (1..1, b"grows"), (0..1, b"shrinks")] {
+            page.apply(&PageEdit::Splice(range, &[(b"a", value)]));
+            let bytes = page.own_bytes().unwrap();
+            assert!(bytes.capacity() - bytes.len() <= 2 * GROWTH_BYTES);
+        }
     }
 
     proptest! {
