@@ -62,3 +62,20 @@ async fn invalidations_stand_between_the_reads_of_a_pipeline() {
     let replies = raw_replies(&mut client, "get k; incr k; get k; incr k; get k").await;
     assert_eq!(replies, format!("$1 0 :1 {KEY}$1 1 :2 {KEY}$1 2 "));
 }
+
+/// A failed registration queues an invalidation at once, as a write of another client could.
+#[tokio::test]
+async fn no_invalidation_stands_between_the_registration_of_a_read_and_its_reply() {
+    let store = Store::default();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if request.is_tracked {
+            Act::Answer(Answer::Refused("no".into()))
+        } else {
+            store.carry_out(request, tablet)
+        }
+    };
+    let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let mut client = tracking_client(&slave).await;
+    let replies = raw_replies(&mut client, "multi; get k; exec; xread block 1 streams s 0").await;
+    assert!(replies.starts_with("+OK +QUEUED *1 $1 0 _ "), "{replies}");
+}

@@ -47,16 +47,18 @@ fn may_change_its_keys(operation: &&Operation) -> bool {
 
 impl Resp {
     pub(crate) fn note_own_writes(&mut self, request: &Request) {
-        let is_write = self.is_write(request);
+        // Any other transaction may flush, which is not among its operations.
+        let is_write =
+            self.is_write(request) || *request == Request::Exec && !self.transaction.is_one_command();
         let Some(tracking) = &mut self.tracking else { return };
         tracking.has_unanswered_write |= is_write;
-        let Some(writes) = &mut tracking.own_writes else { return };
+        let Some(writes) = tracking.own_writes.as_mut().filter(|_| is_write) else { return };
         let key = |bytes: &Bytes| Key { namespace: self.namespace.clone(), bytes: bytes.clone() };
         let mut queued = self.transaction.operations().filter(may_change_its_keys).peekable();
         writes.last = Some(match request {
             Request::Exec if self.transaction.has_select() && queued.peek().is_some() => Written::Unknown,
             Request::Exec => Written::Keys(queued.flat_map(Operation::keys).map(key).collect()),
-            _ if self.transaction.is_open() || !request.is_write() => return,
+            _ if self.transaction.is_open() => return,
             // `MOVE`, or `COPY` to another database.
             Request::Connection(_) => Written::Unknown,
             Request::Script { script, .. } => Written::Keys(script.keys.iter().map(key).collect()),
