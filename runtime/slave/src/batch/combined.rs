@@ -38,6 +38,14 @@ pub(crate) fn count_in_one_slot<'c>(
     let is_write = |(_, (command, _)): &(usize, (&Command, usize))| matches!(command, Command::Write(_));
     let writes = || commands.clone().enumerate().filter(is_write).map(|(place, _)| place);
     let (Some(first), Some(last)) = (writes().next(), writes().last()) else { return 0 };
+    // A full quota or disk refuses a transaction as a whole, even its retry. Leading deletes and pops must succeed.
+    let mut frees = commands.clone().filter_map(|(command, _)| match command {
+        Command::Write(write) => Some(write.only_frees()),
+        Command::Read(_) => None,
+    });
+    if frees.next() == Some(true) && !frees.all(|only_frees| only_frees) {
+        return 0;
+    }
     let is_cheap = if may_log_reads { first <= OUTER_READS_MAX } else { writes().count() == last + 1 };
     let fitting = if is_cheap { count_fitting(commands.clone()) } else { 0 };
     let takes_last_reads =

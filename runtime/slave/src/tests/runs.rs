@@ -197,6 +197,21 @@ async fn a_refused_store_does_not_fail_the_later_stores() {
 }
 
 #[tokio::test]
+async fn a_leading_delete_succeeds_while_a_full_namespace_delays_the_store_after_it() {
+    let store = Store::default();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| match &request.command {
+        Command::Write(write) if !write.only_frees() => Act::Answer(Answer::Busy),
+        _ => store.carry_out(request, tablet),
+    };
+    let parameters = Parameters { request_deadline_ms: 2000, ..Parameters::default() };
+    let one_slot = |pairs: &mut Vec<Pair>| pairs[2].namespace = "{app}".parse().unwrap();
+    let slave = TestSlave::start_pairs(Cluster::start(1, 1, script).await, parameters, one_slot).await;
+    let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
+    check(&mut redis, "GET a\r\n", "$-1\r\n").await;
+    check(&mut redis, "DEL a\r\nSET b 1\r\n", ":0\r\n-").await;
+}
+
+#[tokio::test]
 async fn pipelined_read_only_transactions_share_requests_and_survive_a_failure_of_the_shared_one() {
     for refuses_combined in [false, true] {
         let (store, reads) = (Store::default().with_tablets(4), Arc::new(parking_lot::Mutex::new(0)));
