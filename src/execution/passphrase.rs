@@ -2,6 +2,7 @@
 //!
 //! *Invariant:* a passphrase never appears in an argument, the environment, a log or a journal.
 
+use std::io::Read;
 use std::path::Path;
 
 use zeroize::Zeroizing;
@@ -83,8 +84,11 @@ fn file_error(file: &Path, cause: String) -> CommandError {
     CommandError::unchanged(&codes::FILE_UNREADABLE, message).cause(cause)
 }
 
+/// Reads the start of a file, which has its first line unless that is too long.
 fn read(file: &Path) -> Result<Zeroizing<Vec<u8>>, CommandError> {
-    std::fs::read(file).map(Zeroizing::new).map_err(|error| file_error(file, error.to_string()))
+    let (mut bytes, limit) = (Zeroizing::new(Vec::new()), (PASSPHRASE_MAX_BYTES + "\r\n".len()) as u64);
+    let read = std::fs::File::open(file).and_then(|opened| opened.take(limit).read_to_end(&mut bytes));
+    read.map(|_| bytes).map_err(|error| file_error(file, error.to_string()))
 }
 
 fn first_line(text: &[u8]) -> Option<Secret> {
@@ -118,6 +122,7 @@ mod tests {
         );
         std::fs::write(&file, "\n").unwrap();
         assert!(from_file(&file).is_err());
+        assert!(from_file_to_open(Path::new("/dev/zero")).is_err());
         let misplaced = from_file(Path::new("correct horse battery")).expect_err("no such file");
         assert!(!misplaced.to_string().contains("horse"), "{misplaced}");
     }

@@ -63,9 +63,6 @@ fn read_key_file(path: &Path, shown: &Path) -> Result<Zeroizing<String>, Archive
     if text.as_bytes().starts_with(AGE_MAGIC) {
         return Err(bad("it is encrypted itself: decrypt it with age -d into a private directory"));
     }
-    if text.contains(char::REPLACEMENT_CHARACTER) {
-        return Err(bad("it is not text"));
-    }
     if text.len() as u64 > KEY_FILE_MAX_BYTES {
         return Err(bad("it is too large"));
     }
