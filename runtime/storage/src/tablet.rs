@@ -483,7 +483,7 @@ impl TabletStore {
     /// Loads the data rows of recently written keys into the processor's cache, which is faster than waiting
     /// for each in turn.
     pub fn touch_keys<'k>(&self, keys: impl Iterator<Item = (&'k Namespace, &'k [u8])>) {
-        let (mut row, mut hashes) = (Vec::new(), Vec::with_capacity(keys.size_hint().1.unwrap_or(0)));
+        let (mut row, mut hashes) = (Vec::new(), Vec::with_capacity(ROWS_PER_TOUCH));
         for (namespace, key) in keys {
             set_data_row(namespace, key, &mut row);
             hashes.push(HashedRow::new(&row).hash);

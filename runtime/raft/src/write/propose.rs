@@ -58,7 +58,8 @@ use crate::tuning::Tuning;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types, is_established};
 use crate::write_budget::WriteReservation;
 
-/// The most commands in one entry, unless one request has more. Readers wait while an entry is applied, so it must stay small.
+/// The most commands in one entry, unless one request has more. Readers wait while an entry is applied, so it
+/// must stay small.
 const BATCH_ITEMS_MAX: usize = 4096;
 /// A larger write is not tried before its entry, because a trial with an effect would copy its value.
 const TRIED_WRITE_MAX_BYTES: usize = 64 * 1024;

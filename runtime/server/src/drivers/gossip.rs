@@ -17,7 +17,7 @@ use crate::state::load::ServerLoads;
 
 /// The body of the `PeerControl` request for gossip. The reply repeats these bytes and appends a
 /// `GossipSummary`. A server whose peer set lacks some servers appends nothing, because it cannot report on
-/// all. A release without gossip replies with other bytes.
+/// all.
 const GOSSIP_REQUEST: &[u8] = b"\x01seen";
 
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
