@@ -243,7 +243,7 @@ fn the_grammar_names_no_verb() {
     let files =
         ["src/line/grammar", "src/words/syntax"].into_iter().flat_map(|dir| std::fs::read_dir(dir).unwrap());
     for path in files.map(|entry| entry.unwrap().path()) {
-        let tests = ["tests.rs", "bounds.rs", "readings.txt", "released.rs", "released_lines.txt"];
+        let tests = ["tests.rs", "bounds.rs", "readings.txt", "collisions.rs"];
         if path.is_dir() || tests.iter().any(|name| path.ends_with(name)) {
             continue;
         }

@@ -23,6 +23,8 @@ mod application;
 pub mod assist;
 #[cfg(test)]
 mod bounds;
+#[cfg(test)]
+mod collisions;
 mod everyday;
 mod fill;
 mod guess;
@@ -30,8 +32,6 @@ mod misspelling;
 mod mistake;
 mod path;
 mod redis;
-#[cfg(test)]
-mod released;
 mod strict;
 #[cfg(test)]
 mod tests;
