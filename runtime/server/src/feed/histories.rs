@@ -22,8 +22,7 @@ use parking_lot::Mutex;
 use super::messages::{PeerReply, PeerRequest};
 use super::{AskError, Feed};
 
-/// The limit on remembered ids. Beyond it, an id for which another one vouches is forgotten, or else the
-/// oldest. Ids of the first kind are kept until then, because release 0.3.0 needs them after a rollback.
+/// The limit on remembered ids. Beyond it, the oldest is forgotten.
 const KNOWN_IDS_MAX: usize = 1024;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The ids of one process differ only in this many low bits. An overflow acts like a new process.
@@ -58,12 +57,10 @@ impl Histories {
 
     pub fn remember(&self, id: FeedHistoryId) {
         let mut known = self.known.lock();
-        known.retain(|other| *other != id);
+        known.retain(|other| !vouches_for(id, *other));
         known.push_back(id);
         if known.len() > KNOWN_IDS_MAX {
-            let implied =
-                known.iter().position(|old| known.iter().any(|new| new != old && vouches_for(*new, *old)));
-            known.remove(implied.unwrap_or(0));
+            known.pop_front();
         }
     }
 
@@ -145,7 +142,7 @@ mod tests {
             histories.remember(id);
         }
         assert!(histories.contains(start) && histories.contains(other));
-        assert_eq!(histories.known().len(), KNOWN_IDS_MAX);
+        assert_eq!(histories.known().len(), 2);
     }
 
     #[test]
