@@ -25,8 +25,7 @@ use super::waiters::Waiter;
 use crate::output::Output;
 use crate::timeouts::WaitState;
 
-/// How often a blocked command checks for an element if the leader refuses to put it in a wait queue, as an
-/// older release without wait queues does.
+/// How often a blocked command checks for an element if the leader refuses to put it in a wait queue.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the rights of an ACL user are checked while its client waits without polling the leader.
 const RIGHTS_INTERVAL: Duration = Duration::from_secs(1);

@@ -59,11 +59,7 @@ impl Resp {
             number % 2 == 1
         } else {
             let query = Read::Channels(Box::new(twin_query(&self.namespace)));
-            match self.service.router.execute(Command::Read(query)).await {
-                // The earliest releases cannot decode the query. Any other refusal also stops the scan.
-                Err(RouteError::Refused(_)) => false,
-                outcome => outcome? == Reply::Value(Value::OKAY),
-            }
+            self.service.router.execute(Command::Read(query)).await? == Reply::Value(Value::OKAY)
         };
         let is_spread = self.namespace.tag().is_none();
         Ok(if has_twin { CursorFormat::Twin { is_spread } } else { CursorFormat::Plain })
@@ -218,7 +214,7 @@ impl Resp {
     ) -> Result<Option<Bytes>, RouteError> {
         let (positions, start) = (&self.service.common.scan_positions, self.slot_start(cursor));
         let mut after = match positions.get(&self.namespace, cursor) {
-            // A slave of 0.3.0 also scans the empty slots before and after a one-slot namespace.
+            // The slots before a one-slot namespace are empty.
             _ if cursor.hash == 0 => return Ok(Some(cursor.row().max(start.row()))),
             Some(ScanPosition::After(row)) => return Ok(Some(row)),
             Some(ScanPosition::Sought(row)) => row,
