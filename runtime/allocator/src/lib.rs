@@ -78,7 +78,8 @@ impl<'d> ThreadCache<'d> {
         let place = self.magazines.get(class.0)?;
         let mut magazine = ManuallyDrop::new(place.take()?);
         let result = work(&mut magazine);
-        // The place is empty, so this leaks nothing, and it spares the callers the code that drops a magazine.
+        // The place is empty, so this leaks nothing, and it spares the callers the code that drops a
+        // magazine.
         std::mem::forget(place.replace(Some(ManuallyDrop::into_inner(magazine))));
         result
     }
@@ -155,7 +156,8 @@ fn with_magazine<T>(layout: Layout, work: impl FnOnce(&mut Magazine) -> Option<T
 
 // SAFETY: a class's layout is at least as large and as aligned as every layout in the class, and a cached
 // block is in one magazine only. The standard library guarantees that `thread_local!` does not use the global
-// allocator. Once a thread's cache has lost its owner, it stays empty and the system's allocator is used directly.
+// allocator. Once a thread's cache has lost its owner, it stays empty and the system's allocator is used
+// directly.
 unsafe impl GlobalAlloc for CachingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

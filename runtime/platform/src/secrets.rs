@@ -12,8 +12,8 @@ use zeroize::Zeroizing;
 pub const PREFIXES: [&str; 2] = [dkc_cluster::token::PREFIX, "AGE-SECRET-KEY-"];
 const HIDDEN_NAME: &str = "the given file (its name is hidden, because it may be the secret itself)";
 
-/// Reads a token or a key as an editor shows it (see [`saved_text::decode_lossy`]). It reads a bounded amount.
-/// The result is longer than `max_bytes` only if the text is.
+/// Reads a token or a key as an editor shows it (see [`saved_text::decode_lossy`]). It reads a bounded
+/// amount. The result is longer than `max_bytes` only if the text is.
 pub fn read_text(from: impl Read, max_bytes: usize) -> io::Result<String> {
     // UTF-16 doubles a text, and CRLF can double it again. The rest is for the mark and one more character.
     let limit = 4 * max_bytes + 8;

@@ -6,8 +6,8 @@
 //! it (R1).
 //!
 //! The overlay is also the write cache of collections. It keeps their heads decoded until the batch ends or
-//! their rows are read. A command copies a page below the root at its first edit, so that it can be rolled back,
-//! and then edits that copy in place.
+//! their rows are read. A command copies a page below the root at its first edit, so that it can be rolled
+//! back, and then edits that copy in place.
 //!
 //! *Invariant (R1):* a row counts with the size of its encoded value, in whichever form it is kept.
 

@@ -7,8 +7,8 @@
 //! | up to the last write | a run | a transaction (`batch/combined.rs`) |
 //! | the reads after it | one frame of reads | a read-only transaction |
 //!
-//! In a one-slot namespace, the writes and the reads of small values among them are one transaction instead of
-//! a run, unless a command cannot be part of one.
+//! In a one-slot namespace, the writes and the reads of small values among them are one transaction instead
+//! of a run, unless a command cannot be part of one.
 //!
 //! *Invariant (O2):* successful commands take effect in the order in which the client sent them. A command
 //! that ends in `UNKNOWN` may still take effect after later commands.
@@ -182,7 +182,8 @@ impl<P: Protocol> Execution<'_, '_, P> {
                 Ok(combined::replies(&commands, reply).ok_or(Setback::Refused)?.into_iter().map(Ok).collect())
             }
             Err(RouteError::Refused(_)) => Err(Setback::Refused),
-            // In one slot, the first write would wait for the same tablet again, and fail with all the others.
+            // In one slot, the first write would wait for the same tablet again, and fail with all the
+            // others.
             Err(RouteError::Unreachable { .. }) if !is_writing_one_slot => Err(Setback::Unreachable),
             Err(error) => Ok(commands.iter().map(|command| Err(error_of(command, &error))).collect()),
         }

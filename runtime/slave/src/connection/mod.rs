@@ -230,8 +230,8 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let is_last_unanswered = self.held.is_some() || matches!(next, Next::Alone(_));
         self.protocol.finish_replies(is_last_unanswered, &mut self.output);
-        // A few replies to reads share a system call with those of the next batch. Send the replies if a request
-        // runs alone next, because it may block for a long time.
+        // A few replies to reads share a system call with those of the next batch. Send the replies if a
+        // request runs alone next, because it may block for a long time.
         let is_continued = self.held.is_some() && matches!(next, Next::Continue);
         let is_small = self.window.expects_small_values() && self.output.len() <= READ_BYTES;
         if has_writes || !is_continued || !is_small {

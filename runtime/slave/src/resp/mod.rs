@@ -143,8 +143,8 @@ pub(super) struct Resp {
     queued_words: QueuedWords,
     /// The words and the progress of the blocking command that is being executed, for a restart.
     blocked: Option<Box<(Vec<Bytes>, WaitProgress)>>,
-    /// Whether the last blocking command found an element without waiting. The queue then probably has more, so
-    /// the next one pops without a read first.
+    /// Whether the last blocking command found an element without waiting. The queue then probably has more,
+    /// so the next one pops without a read first.
     has_popped_at_once: bool,
     /// After a restart, the progress of the next command, which was blocked in the previous program.
     resumed_wait: Option<Box<WaitProgress>>,

@@ -10,8 +10,8 @@
 //! subscribe and its unsubscribe, exactly once and in order. If the hub cannot guarantee that, it closes the
 //! subscriber's connection. A guest that has had no message from a hub stays connected while the hub's tablet
 //! is unreachable, so that an unused database cannot disturb it. The hub then resumes at its position, and
-//! closes the guest if the leader no longer has all messages since. A guest that subscribes meanwhile gets its
-//! confirmation before the leader knows of it. The hub closes such a *late* guest, unless the leader then
+//! closes the guest if the leader no longer has all messages since. A guest that subscribes meanwhile gets
+//! its confirmation before the leader knows of it. The hub closes such a *late* guest, unless the leader then
 //! says that the database has had no message since the guest asked.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -394,7 +394,8 @@ impl Hub {
         self.for_members_of(change, |member| member.late_since = member.late_since.or(Some(change.asked_at)));
     }
 
-    /// Disconnects the late guests that may have missed a message. The database has had none for `quiet_time`.
+    /// Disconnects the late guests that may have missed a message. The database has had none for
+    /// `quiet_time`.
     fn close_late_guests(&mut self, quiet_time: Duration) {
         self.has_late_guests = false;
         for member in self.topics.values_mut().flat_map(HashMap::values_mut) {
@@ -545,7 +546,6 @@ mod tests {
         for (has_failed, quiet_s, want) in
             [(true, 4, Some(0)), (true, 2, None), (false, 4, Some(0)), (false, 2, None)]
         {
-            // Nobody waits for the confirmation of this guest.
             let (mut hub, inbox) = hub_with_guest();
             if has_failed {
                 hub.fail(&Namespace::default(), RouteError::Refused("down".into()));

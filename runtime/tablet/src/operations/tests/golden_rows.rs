@@ -1,5 +1,5 @@
-//! Pins the rows, answers and budgets of a long random workload on collections. Replicas of different releases
-//! apply the same log, so they must divide their pages and count their changes alike (R1).
+//! Pins the rows, answers and budgets of a long random workload on collections. Replicas of different
+//! releases apply the same log, so they must divide their pages and count their changes alike (R1).
 
 use dkc_kv::Capability;
 use xxhash_rust::xxh3::Xxh3;
