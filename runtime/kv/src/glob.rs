@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::KEY_MAX_BYTES;
 use crate::channels::{Message, Topic, TopicKind};
 
 /// The maximum number of matching steps, which bounds the time for any pattern. A match that needs more steps
@@ -38,6 +39,12 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
         }
     }
     false
+}
+
+/// Returns the bytes with which every name begins that matches the pattern.
+pub fn fixed_prefix(pattern: &[u8]) -> &[u8] {
+    let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
+    &fixed[..fixed.len().min(KEY_MAX_BYTES)]
 }
 
 /// Returns the topics that receive a message: first its channel, then the matching patterns.

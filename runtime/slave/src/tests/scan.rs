@@ -87,6 +87,36 @@ async fn a_namespace_without_a_twin_has_the_cursors_of_release_0_3_0() {
     }
 }
 
+#[tokio::test]
+async fn a_pattern_with_a_fixed_prefix_reads_only_the_keys_near_that_prefix() {
+    let (_slaves, mut all) = two().await;
+    let numbered = |prefix: &'static str, count| (0..count).map(move |number| format!("{prefix}{number:04}"));
+    let edges = ["j", "job", "job9", "job9~", "job:", "job:\0", "job:\0a", "job;", "job*", "\u{10ffff}"]
+        .map(String::from);
+    let names = BTreeSet::from_iter(
+        numbered("a", 3000).chain(numbered("job:", 300)).chain(numbered("z", 3000)).chain(edges),
+    );
+    let pairs = names.iter().flat_map(|name| [name.as_str(), "v"]);
+    ask(&mut all[0], &Vec::from_iter(std::iter::once("MSET").chain(pairs))).await;
+    for pattern in ["job:*", "job:", "job:\0*", "job?", "job\\*", "job:01[0-4]?", "k*", "\u{10ffff}*"] {
+        let is_match = |name: &&String| dkc_kv::glob::matches(pattern.as_bytes(), name.as_bytes());
+        let want = Vec::from_iter(names.iter().filter(is_match).cloned());
+        let RespReply::All(_, listed) = ask(&mut all[0], &["KEYS", pattern]).await else {
+            panic!("{pattern}")
+        };
+        assert_eq!(Vec::from_iter(listed.iter().map(text)), want, "{pattern}");
+        let (mut cursor, mut found, mut steps) = ("0".to_owned(), Vec::new(), 0);
+        while steps == 0 || cursor != "0" {
+            let (next, keys) =
+                step(&mut all[steps % 2], &["SCAN", &cursor, "MATCH", pattern, "COUNT", "100"]).await;
+            found.extend(keys);
+            (cursor, steps) = (next, steps + 1);
+        }
+        assert_eq!(found, want, "{pattern}");
+        assert!(steps <= 4, "{pattern}: {steps} steps");
+    }
+}
+
 const KEYS: usize = 70_000;
 
 #[tokio::test]

@@ -6,9 +6,9 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::upstream_marks::is_mark_record;
-use dkc_kv::glob::matches;
+use dkc_kv::Value;
+use dkc_kv::glob::{fixed_prefix, matches};
 use dkc_kv::operation::NamespaceAct;
-use dkc_kv::{KEY_MAX_BYTES, Value};
 use dkc_resp::Cursor;
 
 use super::collection::{XorshiftRng, check_count};
@@ -244,12 +244,6 @@ impl<R: Rows> View<'_, R> {
         }
         Ok(found)
     }
-}
-
-/// Returns the bytes with which every name begins that matches the pattern.
-fn fixed_prefix(pattern: &[u8]) -> &[u8] {
-    let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
-    &fixed[..fixed.len().min(KEY_MAX_BYTES)]
 }
 
 fn is_of_kind(head: Option<&Head>, kind: Option<&[u8]>) -> bool {

@@ -6,6 +6,7 @@
 
 mod format;
 pub(super) mod positions;
+mod prefix;
 
 use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
@@ -23,6 +24,7 @@ use super::Resp;
 use crate::keys::slot_of_row;
 use format::CursorFormat;
 use positions::ScanPosition;
+use prefix::PrefixRange;
 
 /// The most tablet reads for one `SCAN` call. At the limit, the call returns the keys that it has found,
 /// possibly none, and a cursor from which the client continues.
@@ -30,6 +32,8 @@ const REPLIES_MAX: usize = 64;
 /// The most keys that one `SCAN` call returns. A larger `COUNT` is reduced to it, because a tablet returns no
 /// more keys at once. It is also the page size for `KEYS` and for the search for a cursor's position.
 const COUNT_MAX: u32 = 10_000;
+/// The first page of `KEYS` with a prefix, which few keys may have.
+const FIRST_PAGE_KEYS: u32 = 256;
 /// `RANDOMKEY` reads up to this many consecutive keys, and picks one of them.
 const SAMPLE_KEYS: u32 = 1000;
 /// `KEYS` fails only if it finds more than this many keys and they also exceed `ANSWER_MAX_BYTES`.
@@ -40,8 +44,9 @@ const KEY_OVERHEAD_BYTES: usize = 16;
 impl Resp {
     pub(super) async fn scan(&self, scan: Scan) -> Result<Value, RouteError> {
         let format = self.cursor_format(scan.cursor).await?;
+        let range = scan.pattern.as_ref().and_then(|pattern| PrefixRange::of(&self.namespace, pattern));
         let (mut keys, next) =
-            self.step(format, format.parse(scan.cursor), scan.count.min(COUNT_MAX)).await?;
+            self.step(format, format.parse(scan.cursor), scan.count.min(COUNT_MAX), range).await?;
         keys.retain(|key| scan.pattern.as_ref().is_none_or(|pattern| matches(pattern, key)));
         keys = self.service.without_hidden(&self.namespace, keys).await?;
         if let Some(kind) = &scan.kind {
@@ -81,10 +86,13 @@ impl Resp {
     }
 
     pub(super) async fn keys(&self, pattern: &Bytes) -> Result<Value, RouteError> {
-        let (mut found, mut after) = (Vec::new(), Some(Bytes::new()));
-        let mut bytes = 0;
+        let range = PrefixRange::of(&self.namespace, pattern);
+        let (start, mut limit) =
+            range.as_ref().map_or((Bytes::new(), COUNT_MAX), |range| (range.after.clone(), FIRST_PAGE_KEYS));
+        let (mut found, mut after, mut bytes) = (Vec::new(), Some(start), 0);
         while let Some(row) = after {
-            let (mut keys, next) = self.service.keys_behind(&self.namespace, row, COUNT_MAX).await?;
+            let (mut keys, next) = self.service.keys_behind(&self.namespace, row, limit).await?;
+            limit = COUNT_MAX.min(4 * limit);
             keys.retain(|key| matches(pattern, key));
             for key in self.service.without_hidden(&self.namespace, keys).await? {
                 bytes += key.len() + KEY_OVERHEAD_BYTES;
@@ -98,7 +106,7 @@ impl Resp {
                 );
                 return Err(RouteError::Refused(reason));
             }
-            after = next;
+            after = next.filter(|row| range.as_ref().is_none_or(|range| range.continues_after(row)));
         }
         Ok(Value::texts(found))
     }
@@ -149,6 +157,7 @@ impl Resp {
         format: CursorFormat,
         from: Cursor,
         count: u32,
+        range: Option<PrefixRange>,
     ) -> Result<(Vec<Bytes>, Option<Cursor>), RouteError> {
         let (mut found, mut scans) = (Vec::new(), 0);
         if from.slot >= SLOTS {
@@ -157,12 +166,16 @@ impl Resp {
         let Some(mut after) = self.start_row(format, from, &mut scans).await? else {
             return Ok((found, Some(from)));
         };
+        if let Some(range) = &range {
+            after = after.max(range.after.clone());
+        }
         while scans < REPLIES_MAX && (found.len() as u32) < count {
             scans += 1;
             let left = count - found.len() as u32;
             let (keys, next) = self.service.keys_behind(&self.namespace, after, left).await?;
             found.extend(keys);
             let last_slot = self.namespace.tag().map(|_| self.slot(&Bytes::new()));
+            let next = next.filter(|row| range.as_ref().is_none_or(|range| range.continues_after(row)));
             match next.filter(|row| last_slot.is_none_or(|last| slot_of_row(row) <= last)) {
                 Some(row) => after = row,
                 None => return Ok((found, None)),
