@@ -348,3 +348,22 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(old)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn only_a_row_that_was_written_as_a_page_is_read_without_validation() {
+        let (mut overlay, page) = (Overlay::default(), Page::new(0, &[(b"key", b"value")]));
+        let rows = BTreeMap::<Vec<u8>, Bytes>::new();
+        overlay.insert(b"row".to_vec(), Some("no page".into()));
+        overlay.begin();
+        overlay.edit_page(b"row", page.clone(), &PageEdit::Keep);
+        assert_eq!(read_page(&rows, &overlay, b"row").unwrap(), Some(page));
+        overlay.roll_back();
+        assert!(read_page(&rows, &overlay, b"row").is_err());
+    }
+}
