@@ -20,8 +20,8 @@ const ENDS_BYTES: usize = 4 + 4;
 const CHILD_BYTES: usize = 8 + 8 + 4;
 /// The unused capacity that a page may take into the store, which counts only its length.
 const SPARE_MAX_BYTES: usize = 64;
-/// The most room that an edited page reserves for later edits. Budgets count only its length, so it never
-/// keeps more than twice as much unused.
+/// The most room that an edited page reserves for later edits. A page frees its unused room once that exceeds
+/// twice this size, because budgets count only the page's length.
 const GROWTH_BYTES: usize = 512;
 
 /// A key and its value.

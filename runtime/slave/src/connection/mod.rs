@@ -230,8 +230,9 @@ impl<P: Protocol> Connection<'_, P> {
         }
         let is_last_unanswered = self.held.is_some() || matches!(next, Next::Alone(_));
         self.protocol.finish_replies(is_last_unanswered, &mut self.output);
-        // A few replies to reads share a system call with those of the next batch. Send the replies if a
-        // request runs alone next, because it may block for a long time.
+        // If this batch only read small values and another batch follows at once, keep the replies and send
+        // them with that batch's, which saves a system call. Otherwise send them now. In particular, a
+        // request that runs alone may block for a long time.
         let is_continued = self.held.is_some() && matches!(next, Next::Continue);
         let is_small = self.window.expects_small_values() && self.output.len() <= READ_BYTES;
         if has_writes || !is_continued || !is_small {

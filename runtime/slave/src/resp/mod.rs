@@ -688,7 +688,8 @@ impl Resp {
                 }
             }
             dkc_resp::Request::Subscription(change) => ParseOutcome::Alone(Alone::Subscription(change)),
-            // It precedes each read of some clients, so it must not end their batch.
+            // Some clients send `CLIENT CACHING` before each read. Answering it here keeps those reads in one
+            // batch.
             dkc_resp::Request::Connection(ConnectionCommand { name: "client|caching", words }) => {
                 fixed_reply(self.client_caching(&words[0]).unwrap_or_else(Value::error))
             }

@@ -32,7 +32,7 @@ const REPLIES_MAX: usize = 64;
 /// The most keys that one `SCAN` call returns. A larger `COUNT` is reduced to it, because a tablet returns no
 /// more keys at once. It is also the page size for `KEYS` and for the search for a cursor's position.
 const COUNT_MAX: u32 = 10_000;
-/// The first page of `KEYS` with a prefix, which few keys may have.
+/// The size of the first page that `KEYS` reads for a prefix. It is small, because few keys may match.
 const FIRST_PAGE_KEYS: u32 = 256;
 /// `RANDOMKEY` reads up to this many consecutive keys, and picks one of them.
 const SAMPLE_KEYS: u32 = 1000;

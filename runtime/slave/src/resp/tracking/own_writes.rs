@@ -47,7 +47,8 @@ fn may_change_its_keys(operation: &&Operation) -> bool {
 
 impl Resp {
     pub(crate) fn note_own_writes(&mut self, request: &Request) {
-        // Any other transaction may flush, which is not among its operations.
+        // A transaction that is not a single command for a tablet may contain a flush, which `is_write` does
+        // not see.
         let is_write =
             self.is_write(request) || *request == Request::Exec && !self.transaction.is_one_command();
         let Some(tracking) = &mut self.tracking else { return };
