@@ -285,7 +285,7 @@ fn topic_help(word: &str) -> Option<String> {
 
 /// Returns the form of a Redis command, or of all its subcommands.
 fn redis_help(words: &[String]) -> Option<String> {
-    let command = dkc_resp::find(&words[0].to_lowercase())?;
+    let command = dkc_resp::find(&words[0])?;
     let form = |name: &str| {
         let words: Vec<String> = name.split('|').map(str::to_uppercase).collect();
         Some(format!("  {}\n", format!("{} {}", words.join(" "), super::data::syntax(&words)?).trim_end()))

@@ -32,15 +32,16 @@ const ERROR_MAX_BYTES: usize = 4096;
 /// Appends a reply to `out`. `now_ms` is the current Unix time, from which a remaining time to live is
 /// computed.
 pub fn write_value(out: &mut BytesMut, value: &Value, version: Version, now_ms: u64) {
-    write_observed(out, value, version, now_ms, &|_| {});
+    write_observed(out, value, version, &|| now_ms, &|_| {});
 }
 
-/// Like [`write_value`], but also passes each error in the reply to `on_error`.
+/// Like [`write_value`], but reads the clock only if needed, and passes each error in the reply to
+/// `on_error`.
 pub fn write_observed(
     out: &mut BytesMut,
     value: &Value,
     version: Version,
-    now_ms: u64,
+    now_ms: &dyn Fn() -> u64,
     on_error: &dyn Fn(&str),
 ) {
     match value {
@@ -83,7 +84,7 @@ pub fn write_observed(
         Value::Boolean(is) => write_number(out, b':', i64::from(*is)),
         Value::Error(text) => write_observed_error(out, on_error, &String::from_utf8_lossy(text)),
         Value::Remaining { until_ms, in_seconds } => {
-            write_number(out, b':', remaining(*until_ms, *in_seconds, now_ms));
+            write_number(out, b':', remaining(*until_ms, *in_seconds, now_ms()));
         }
         Value::Fault(Fault::CrossSlot) => write_observed_error(out, on_error, CROSS_SLOT),
         Value::Fault(Fault::ElementTooLong) => write_observed_error(out, on_error, ELEMENT_TOO_LONG),
@@ -104,7 +105,15 @@ pub fn remaining(until_ms: u64, in_seconds: bool, now_ms: u64) -> i64 {
 
 /// Appends a push message, such as a message for a subscriber. RESP2 clients get an array.
 pub fn write_push(out: &mut BytesMut, all: &[Value], version: Version) {
-    write_all(out, if version == Version::Three { b'>' } else { b'*' }, all.len(), all, version, 0, &|_| {});
+    write_all(
+        out,
+        if version == Version::Three { b'>' } else { b'*' },
+        all.len(),
+        all,
+        version,
+        &|| 0,
+        &|_| {},
+    );
 }
 
 /// Appends an error reply. Line breaks in the text are replaced by spaces, and an error about a limit gets
@@ -158,7 +167,7 @@ fn write_all(
     count: usize,
     all: &[Value],
     version: Version,
-    now_ms: u64,
+    now_ms: &dyn Fn() -> u64,
     on_error: &dyn Fn(&str),
 ) {
     write_number(out, mark, count as i64);

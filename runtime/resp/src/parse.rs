@@ -19,8 +19,8 @@ use crate::refusal::TOO_LARGE;
 pub const ARGUMENTS_MAX: usize = 1024 * 1024;
 /// The maximum length of an inline command, and of the header line of an array or bulk string.
 const LINE_MAX_BYTES: usize = 64 * 1024;
-/// The arguments for which the parser makes room before they have arrived.
-const RESERVED_ARGUMENTS: usize = 16;
+/// The most arguments for which a parser keeps room between commands.
+const SPARE_RANGES_MAX: usize = 16;
 /// The maximum size of a whole command, without `OPERATIONS_ROOM_BYTES` for its name, key and options. It is
 /// small enough to fit into one frame to a server.
 pub const COMMAND_MAX_BYTES: usize = 64 * 1024 * 1024;
@@ -56,6 +56,8 @@ pub struct Parser {
     has_started: bool,
     /// The limit that caused the latest `RespParseOutcome::TooLarge`.
     exceeded: Limit,
+    /// An empty vector for the ranges of the next command.
+    spare_ranges: Vec<Range<usize>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -94,7 +96,13 @@ enum LineError {
 impl Parser {
     /// Creates a parser that refuses arguments longer than `value_max_bytes`, the cluster's parameter.
     pub fn new(value_max_bytes: usize) -> Parser {
-        Parser { value_max_bytes, state: State::Start, has_started: false, exceeded: Limit::Value }
+        Parser {
+            value_max_bytes,
+            state: State::Start,
+            has_started: false,
+            exceeded: Limit::Value,
+            spare_ranges: Vec::new(),
+        }
     }
 
     /// Returns the error message for the latest [`RespParseOutcome::TooLarge`]. It names the limit that the
@@ -194,7 +202,7 @@ impl Parser {
             self.state =
                 State::Swallowing { missing: count as usize, bytes: 0, outcome: RespParseOutcome::TooLarge };
         } else if count > 0 {
-            let found = Vec::with_capacity(RESERVED_ARGUMENTS.min(count as usize));
+            let found = std::mem::take(&mut self.spare_ranges);
             self.state = State::Strings { found, missing: count as usize, at: 0 };
         }
         None
@@ -226,7 +234,10 @@ impl Parser {
             *at = end;
         }
         let frame = input.split_to(*at).freeze();
-        let args = found.iter().map(|range| frame.slice(range.clone())).collect();
+        let args = found.drain(..).map(|range| frame.slice(range)).collect();
+        if found.capacity() <= SPARE_RANGES_MAX {
+            self.spare_ranges = std::mem::take(found);
+        }
         self.state = State::Start;
         Some(RespParseOutcome::Command(args))
     }

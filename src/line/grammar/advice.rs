@@ -72,7 +72,7 @@ pub fn is_command(text: &str, context: &Context) -> bool {
 /// Redis commands are meant literally, unless they follow an option.
 fn is_placeholder(previous: &str, word: &str) -> bool {
     let is_capitals = |part: &str| part.len() > 1 && part.bytes().all(|byte| byte.is_ascii_uppercase());
-    let is_name = codes::find(word).is_some() || dkc_resp::find(&word.to_lowercase()).is_some();
+    let is_name = codes::find(word).is_some() || dkc_resp::find(word).is_some();
     word.split(|c: char| !c.is_alphanumeric()).any(is_capitals) && (!is_name || previous.starts_with('-'))
 }
 

@@ -53,7 +53,7 @@ fn complete_redis(words: &[String], last: &str, sources: &Sources) -> Vec<Sugges
     let cased = |word: &str| {
         if last.starts_with(char::is_uppercase) { word.to_uppercase() } else { word.to_lowercase() }
     };
-    let Some(command) = words.first().and_then(|name| dkc_resp::find(&name.to_lowercase())) else {
+    let Some(command) = words.first().and_then(|name| dkc_resp::find(name)) else {
         let names = dkc_resp::COMMANDS.iter().map(|row| row.name);
         return names
             .map(|name| Suggestion::new(cased(name), data::syntax(&[name.into()]).unwrap_or("")))

@@ -136,7 +136,7 @@ pub fn has_command(words: &[String], context: &Context) -> bool {
 
 /// Returns whether the line begins with a Redis command whose name dkc does not use in the same way.
 pub fn begins_with_redis_command(words: &[String]) -> bool {
-    let Some(name) = words.first().filter(|name| dkc_resp::find(&name.to_lowercase()).is_some()) else {
+    let Some(name) = words.first().filter(|name| dkc_resp::find(name).is_some()) else {
         return false;
     };
     !tree::is_verb(name)

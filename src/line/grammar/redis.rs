@@ -76,7 +76,7 @@ impl Call {
             }
         }
         rest.for_each(|word| call.push(word));
-        dkc_resp::find(&call.words.first()?.to_lowercase())?;
+        dkc_resp::find(call.words.first()?)?;
         Some(call)
     }
 

@@ -32,7 +32,8 @@ fn check(data: &[u8]) {
             assert_eq!(User::of_text(&user.to_string()).to_string(), user.to_string());
         }
         let operation = match request(&words, seed) {
-            Ok(Request::Operation(operation) | Request::Matching { operation, .. }) => operation,
+            Ok(Request::Operation(operation)) => operation,
+            Ok(Request::Matching { operation, .. }) => *operation,
             Ok(Request::Blocking(blocking)) => blocking.operation,
             _ => continue,
         };

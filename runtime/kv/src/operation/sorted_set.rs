@@ -184,7 +184,7 @@ pub enum SortedSetAct {
     /// `ZRANGE` and its variants.
     Range {
         /// The range to return.
-        which: SortedSetRange,
+        which: Box<SortedSetRange>,
         /// Whether to start at the highest score (`REV`). Ranks then count from there.
         is_reverse: bool,
         /// The `LIMIT`, which is applied in the direction of the reply.
@@ -197,7 +197,7 @@ pub enum SortedSetAct {
         /// The key of the sorted set to read, in the same slot.
         source: Bytes,
         /// The range to copy.
-        which: SortedSetRange,
+        which: Box<SortedSetRange>,
         /// Whether to start at the highest score (`REV`). Ranks then count from there.
         is_reverse: bool,
         /// The `LIMIT`, which is applied in the direction of the range.

@@ -51,7 +51,7 @@ pub use table::{COMMANDS, find, find_whole, rows};
 
 /// The `COUNT` of a scan that does not specify one.
 pub const SCAN_COUNT_DEFAULT: u32 = 10;
-/// The maximum length of a command name. Longer names are unknown without a lookup.
+/// The maximum length of a command name.
 const NAME_MAX_BYTES: usize = 32;
 /// The maximum number of bytes of the name, and of the arguments, that an "unknown command" error repeats.
 const QUOTED_MAX_BYTES: usize = 128;
@@ -68,11 +68,11 @@ pub enum Request {
     /// An operation that the tablet of its key executes.
     Operation(Operation),
     /// An operation that is retried until it finds data or times out.
-    Blocking(BlockingCommand),
+    Blocking(Box<BlockingCommand>),
     /// A scan of a collection, whose reply must then go through [`matching`].
     Matching {
         /// The scan of a hash, set or sorted set.
-        operation: Operation,
+        operation: Box<Operation>,
         /// The glob that names must match.
         pattern: Bytes,
         /// Whether each name is followed by a value, which is kept or dropped with it.
@@ -154,9 +154,9 @@ impl Request {
     /// Returns the operation that the request sends to a tablet, if it has one. A script has none.
     pub fn operation(&self) -> Option<&Operation> {
         match self {
-            Request::Operation(operation)
-            | Request::Matching { operation, .. }
-            | Request::Blocking(BlockingCommand { operation, .. }) => Some(operation),
+            Request::Operation(operation) => Some(operation),
+            Request::Matching { operation, .. } => Some(operation),
+            Request::Blocking(blocking) => Some(&blocking.operation),
             _ => None,
         }
     }
@@ -224,10 +224,7 @@ pub fn request_of_script(args: &[Bytes], seed: u64) -> Result<Request, ErrorMess
 
 /// Looks up a command by its name, ignoring case.
 pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
-    let mut lower = [0; NAME_MAX_BYTES];
-    let lower = lower.get_mut(..name.len())?;
-    lower.iter_mut().zip(name).for_each(|(lower, byte)| *lower = byte.to_ascii_lowercase());
-    table::find_bytes(lower)
+    table::find_bytes(name)
 }
 
 /// Returns the name of a valid command including its subcommand, such as `client|id`.
@@ -302,7 +299,7 @@ fn on_key(key: Bytes, act: impl Into<Act>) -> Parse {
 
 /// Returns the request for an operation that waits for data.
 fn blocking_request(operation: Operation, timeout_ms: Option<u64>) -> Parse {
-    Ok(Request::Blocking(BlockingCommand { operation, timeout_ms, nothing: Value::NilArray }))
+    Ok(Request::Blocking(Box::new(BlockingCommand { operation, timeout_ms, nothing: Value::NilArray })))
 }
 
 fn score(number: f64) -> Score {

@@ -53,7 +53,7 @@ pub fn of_hash(args: &mut Args<'_>) -> Parse {
 
 fn filtered_request(key: Bytes, act: Act, pattern: Option<Bytes>, in_pairs: bool) -> Request {
     let pattern = pattern.unwrap_or(Bytes::from_static(ANY_NAME));
-    Request::Matching { operation: operation(key, act), pattern, in_pairs }
+    Request::Matching { operation: Box::new(operation(key, act)), pattern, in_pairs }
 }
 
 /// Converts a client's cursor into a tablet's.

@@ -120,13 +120,13 @@ fn random(args: &mut Args<'_>) -> Parse {
 fn range(args: &mut Args<'_>, form: Form) -> Parse {
     let key = args.next()?;
     let ranges::Range { selection: which, is_reverse, part, with_scores } = ranges::range(args, form)?;
-    on_key(key, Range { which, is_reverse, part, with_scores })
+    on_key(key, Range { which: Box::new(which), is_reverse, part, with_scores })
 }
 
 fn range_into(args: &mut Args<'_>) -> Parse {
     let (key, source) = (args.next()?, args.next()?);
     let ranges::Range { selection: which, is_reverse, part, .. } = ranges::range(args, Form::Stored)?;
-    on_key(key, RangeInto { source, which, is_reverse, part })
+    on_key(key, RangeInto { source, which: Box::new(which), is_reverse, part })
 }
 
 fn merge_request(args: &mut Args<'_>, combination: Combination) -> Parse {

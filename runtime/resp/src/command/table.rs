@@ -3,8 +3,8 @@
 
 use super::row::CommandInfo;
 use super::{
-    bits, channels, cluster, connection, geo, hashes, hyperloglog, keys, lists, scripts, server, sets,
-    sorted_sets, streams, strings,
+    NAME_MAX_BYTES, bits, channels, cluster, connection, geo, hashes, hyperloglog, keys, lists, scripts,
+    server, sets, sorted_sets, streams, strings,
 };
 
 const GROUPS: &[&[CommandInfo]] = &[
@@ -30,37 +30,46 @@ const GROUPS: &[&[CommandInfo]] = &[
 /// All commands, sorted by name. Subcommands are in the rows of their commands.
 pub const COMMANDS: &[CommandInfo] = &sorted_rows::<{ count() }>();
 
-/// The `name_prefix` of each command. A search in it follows no pointers.
-static PREFIXES: [u64; count()] = {
-    let (mut all, mut at) = ([0; count()], 0);
-    while at < all.len() {
-        all[at] = name_prefix(COMMANDS[at].name.as_bytes());
+const BUCKETS: usize = 1024;
+
+/// A hash table of the commands by their names. A command whose bucket is taken is in the next free one.
+static BY_NAME: [Option<&CommandInfo>; BUCKETS] = {
+    let (mut all, mut at) = ([None; BUCKETS], 0);
+    while at < COMMANDS.len() {
+        let mut bucket = bucket_of(COMMANDS[at].name.as_bytes());
+        while all[bucket].is_some() {
+            bucket = (bucket + 1) % BUCKETS;
+        }
+        all[bucket] = Some(&COMMANDS[at]);
         at += 1;
     }
     all
 };
 
-/// Looks up a command by its lower-case name.
+/// Looks up a command by its name, ignoring case.
 pub fn find(name: &str) -> Option<&'static CommandInfo> {
     find_bytes(name.as_bytes())
 }
 
 pub(super) fn find_bytes(name: &[u8]) -> Option<&'static CommandInfo> {
-    let prefix = name_prefix(name);
-    let first = PREFIXES.partition_point(|other| *other < prefix);
-    let candidates =
-        COMMANDS[first..].iter().zip(&PREFIXES[first..]).take_while(|(_, other)| **other == prefix);
-    candidates.map(|(command, _)| command).find(|command| command.name.as_bytes() == name)
+    let mut bucket = bucket_of(name.get(..NAME_MAX_BYTES).unwrap_or(name));
+    loop {
+        let command = BY_NAME[bucket]?;
+        let is_same = |(known, byte): (u8, &u8)| known == byte.to_ascii_lowercase();
+        if command.name.len() == name.len() && command.name.bytes().zip(name).all(is_same) {
+            return Some(command);
+        }
+        bucket = (bucket + 1) % BUCKETS;
+    }
 }
 
-/// Returns the first eight bytes of a name as a number that sorts as the name does.
-const fn name_prefix(name: &[u8]) -> u64 {
-    let (mut prefix, mut at) = (0, 0);
-    while at < name.len() && at < 8 {
-        prefix |= (name[at] as u64) << (56 - 8 * at);
-        at += 1;
+const fn bucket_of(mut name: &[u8]) -> usize {
+    let mut hash = 0_usize;
+    while let [byte, rest @ ..] = name {
+        // Upper and lower case differ only in this bit.
+        (hash, name) = (hash.wrapping_mul(37) ^ (*byte | 0x20) as usize, rest);
     }
-    prefix
+    hash % BUCKETS
 }
 
 /// Looks up a command or subcommand by its lower-case name, such as `get` or `client|id`.

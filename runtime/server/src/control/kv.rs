@@ -212,9 +212,8 @@ fn as_command(
             continue;
         }
         match dkc_resp::request(args, random::unique_u64()) {
-            Ok(dkc_resp::Request::Operation(operation) | dkc_resp::Request::Matching { operation, .. }) => {
-                all.push(operation)
-            }
+            Ok(dkc_resp::Request::Operation(operation)) => all.push(operation),
+            Ok(dkc_resp::Request::Matching { operation, .. }) => all.push(*operation),
             Ok(_) => {
                 return Err(DataRequestError::Bad(format!("{} is not a command on keys", excerpt(&args[0]))));
             }

@@ -172,7 +172,7 @@ impl Resp {
 
     pub(super) fn write(&self, value: &Value, output: &mut Output) {
         let on_error = |error: &str| self.count_refusal(error);
-        write_observed(output.buffer(), value, self.version, of_servers::now_ms(), &on_error);
+        write_observed(output.buffer(), value, self.version, &of_servers::now_ms, &on_error);
     }
 
     pub(super) fn write_counted_error(&self, error: &str, output: &mut Output) {

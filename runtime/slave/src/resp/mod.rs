@@ -117,6 +117,8 @@ pub(super) struct Resp {
     /// The name of the command that was parsed last, for statistics. It is empty if the command was invalid
     /// or was refused at once, for example by the ACL check.
     command: &'static str,
+    /// The last command's name and the length of the open transaction, until `CLIENT LIST` shows them.
+    unshown: Option<(&'static str, Option<usize>)>,
     parser: Parser,
     version: Version,
     /// The name under which the selected database serves. Passwords need [`Service::name_in_pair`].
@@ -206,7 +208,7 @@ pub(super) enum Answer {
 /// A request that runs outside a batch, unless [`Resp::as_barrier`] lets it join one.
 pub(super) enum Alone {
     Operation(Operation),
-    Blocking(BlockingCommand),
+    Blocking(Box<BlockingCommand>),
     Server(dkc_resp::Request),
     FlushAll,
     /// Prepares the command in `Resp::held`: waits for the end of `CLIENT PAUSE`, reloads outdated ACL users
@@ -260,6 +262,7 @@ impl Protocol for Resp {
             admission,
             meter,
             command: "",
+            unshown: None,
             parser: Parser::new(service.value_max_bytes),
             version: Version::Two,
             namespace: service.namespace.clone(),
@@ -318,8 +321,11 @@ impl Protocol for Resp {
             return ParseOutcome::Close;
         }
         loop {
-            let parsed = self.next(input);
-            let parsed = self.apply_suppression(parsed);
+            let mut parsed = self.next(input);
+            self.apply_suppression(&mut parsed);
+            if self.preamble.is_empty() && matches!(parsed, ParseOutcome::Request(_)) {
+                return parsed;
+            }
             if let Some(parsed) = self.defer_watch(parsed) {
                 return self.as_barrier(parsed);
             }
@@ -340,6 +346,10 @@ impl Protocol for Resp {
     }
 
     fn prepare_requests(&mut self) -> Option<BoxFuture<'_, ()>> {
+        if let Some((name, queued)) = self.unshown.take() {
+            let mut shown = self.client.shown.lock();
+            (shown.last, shown.queued) = (Some((name, tokio::time::Instant::now())), queued);
+        }
         let keys = self.take_unregistered()?;
         Some(Box::pin(self.register_tracked(keys)))
     }
@@ -649,8 +659,7 @@ impl Resp {
         } else {
             self.queued_words.record(queued, args);
         }
-        let mut shown = self.client.shown.lock();
-        (shown.last, shown.queued) = (Some((name, tokio::time::Instant::now())), queued);
+        self.unshown = Some((name, queued));
         parsed
     }
 
@@ -677,7 +686,7 @@ impl Resp {
             dkc_resp::Request::Operation(operation) => self.operation(operation),
             dkc_resp::Request::Blocking(blocking) => ParseOutcome::Alone(Alone::Blocking(blocking)),
             dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
-                let commands = Commands::One(command(&self.namespace, operation));
+                let commands = Commands::One(command(&self.namespace, *operation));
                 ParseOutcome::Request(Request { commands, answer: Answer::Page { pattern, in_pairs } })
             }
             dkc_resp::Request::Known(value) => fixed_reply(value),

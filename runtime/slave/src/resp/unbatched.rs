@@ -46,7 +46,7 @@ impl Resp {
                 return;
             }
             Alone::Blocking(blocking) => {
-                self.block(blocking, wait_state, output).await;
+                self.block(*blocking, wait_state, output).await;
                 self.blocked = None;
                 return;
             }

@@ -175,7 +175,7 @@ impl<E: Executor> Host for RunningScript<'_, E> {
             Request::Operation(operation) => self.operation(operation)?,
             Request::Blocking(blocking) => self.operation(blocking.operation)?,
             Request::Matching { operation, pattern, in_pairs } => {
-                dkc_resp::matching(self.operation(operation)?, &pattern, in_pairs)
+                dkc_resp::matching(self.operation(*operation)?, &pattern, in_pairs)
             }
             Request::Known(value) => value,
             Request::Connection(command) if command.name == "time" => dkc_resp::time(now_ms),

@@ -22,7 +22,7 @@ pub fn syntax(words: &[String]) -> Option<&'static str> {
 /// Returns the arguments that may follow the words, or the subcommands of a command that needs one.
 pub fn remaining_syntax(words: &[String]) -> Option<String> {
     let Some((named, arguments)) = find(words) else {
-        let subcommands = dkc_resp::find(&words.first()?.to_lowercase())?.subcommands.iter();
+        let subcommands = dkc_resp::find(words.first()?)?.subcommands.iter();
         let names = subcommands.filter_map(|item| item.command.name.split_once('|')).map(|(_, name)| name);
         return (words.len() == 1).then(|| names.collect::<Vec<_>>().join("|").to_uppercase());
     };
@@ -67,7 +67,7 @@ pub fn syntax_error(words: &[String], reason: &str) -> CommandError {
             let usage = format!("its form is {} {arguments}", words[..count].join(" ").to_uppercase());
             error.cause(usage.trim_end()).next(format!("help {name}"))
         }
-        _ if dkc_resp::find(&name.to_lowercase()).is_some() => error.next(format!("help {name}")),
+        _ if dkc_resp::find(&name).is_some() => error.next(format!("help {name}")),
         _ => error.next("help data"),
     }
 }

@@ -106,11 +106,11 @@ impl Resp {
     }
 
     /// Removes the reply from a parsed request if `CLIENT REPLY` suppresses it.
-    pub(crate) fn apply_suppression(&mut self, mut parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
+    pub(crate) fn apply_suppression(&mut self, parsed: &mut ParseOutcome<Resp>) {
         if matches!(parsed, ParseOutcome::Request(_) | ParseOutcome::Alone(_)) && self.held.is_none() {
             self.is_reply_suppressed = self.unanswered.take();
         }
-        if let ParseOutcome::Request(request) = &mut parsed
+        if let ParseOutcome::Request(request) = parsed
             && self.is_reply_suppressed
         {
             match &mut request.answer {
@@ -119,6 +119,5 @@ impl Resp {
                 answer => *answer = Answer::Suppressed,
             }
         }
-        parsed
     }
 }

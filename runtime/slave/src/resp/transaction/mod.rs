@@ -325,7 +325,7 @@ impl Resp {
                 QueuedCommand::Message(message)
             }
             dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
-                QueuedCommand::Matching { operation, pattern, in_pairs }
+                QueuedCommand::Matching { operation: *operation, pattern, in_pairs }
             }
             dkc_resp::Request::Script { script, is_by_digest } => self
                 .script_operation(script, is_by_digest)

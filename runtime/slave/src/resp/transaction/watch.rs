@@ -34,6 +34,12 @@ pub(crate) struct Preamble {
     others: usize,
 }
 
+impl Preamble {
+    pub(crate) fn is_empty(self) -> bool {
+        self.watches == 0
+    }
+}
+
 impl Resp {
     /// Returns the request to execute next. Returns `None` if this request is a deferred `WATCH`, or a
     /// `MULTI` or queued command after one, whose reply is written later.

@@ -347,7 +347,7 @@ impl Model {
                     sorted.iter().map(|(m, score)| (*score, m.clone())).collect();
                 members.sort();
                 let act = SortedSetAct::Range {
-                    which: dkc_kv::operation::SortedSetRange::Ranks(all),
+                    which: Box::new(dkc_kv::operation::SortedSetRange::Ranks(all)),
                     is_reverse: false,
                     part: dkc_kv::operation::Part { offset: 0, count: None },
                     with_scores: false,

@@ -136,7 +136,8 @@ fn parse(mut words: Vec<Bytes>) -> Option<Operation> {
         *word = [&b"{t}"[..], &word[..]].concat().into();
     }
     match request(&words, 0x9e37_79b9).ok()? {
-        Request::Operation(operation) | Request::Matching { operation, .. } => Some(operation),
+        Request::Operation(operation) => Some(operation),
+        Request::Matching { operation, .. } => Some(*operation),
         Request::Blocking(blocking) => Some(blocking.operation),
         _ => None,
     }
