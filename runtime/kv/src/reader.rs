@@ -112,6 +112,12 @@ impl<'a> Reader<'a> {
         Ok(slice)
     }
 
+    /// Returns a part of the buffer that `raw` has lent, without copying it.
+    #[inline]
+    pub(super) fn share(&self, part: &[u8]) -> Bytes {
+        self.bytes.slice_ref(part)
+    }
+
     /// Reads a u32 length and that many bytes.
     #[inline]
     pub fn bytes(&mut self) -> Result<Bytes, BadBytes> {

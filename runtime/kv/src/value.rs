@@ -20,6 +20,8 @@ pub const SCRIPT_DEPTH_MAX: u8 = 32;
 /// The maximum nesting depth of any value. A transaction and [`crate::operation::Script::answer`] each add
 /// one level to a script's reply.
 const DEPTH_MAX: u8 = SCRIPT_DEPTH_MAX + 2;
+/// The elements of an array for which decoding makes room before it has read them.
+const RESERVED_VALUES: usize = 64;
 
 /// A floating-point number with a total order. Two scores are equal if their bits are equal.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -44,6 +46,8 @@ impl Ord for Score {
 
 /// The reply of an operation. The variants follow RESP3, and RESP2 clients get the closest RESP2 type.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// A tag of one byte would make every move of a value unaligned, which stalls the next read of it.
+#[repr(u64)]
 pub enum Value {
     /// An absent value.
     Nil,
@@ -244,15 +248,29 @@ impl Value {
     }
 
     /// Returns the approximate size of the value in memory.
+    #[inline]
     pub fn size_bytes(&self) -> usize {
         let inside = match self {
             Value::Word(text) | Value::Text(text) | Value::Error(text) => text.len(),
             Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) | Value::Keyed(all) => {
-                all.iter().map(Value::size_bytes).sum()
+                size_of_all(all)
             }
             _ => 0,
         };
         size_of::<Value>() + inside
+    }
+
+    /// Returns the number of bytes that [`Value::encode`] appends.
+    pub fn encoded_bytes(&self) -> usize {
+        1 + match self {
+            Value::Nil | Value::NilArray => 0,
+            Value::Boolean(_) | Value::Fault(_) => 1,
+            Value::Integer(_) | Value::Double(_) | Value::Remaining { .. } => 8,
+            Value::Word(text) | Value::Text(text) | Value::Error(text) => 4 + text.len(),
+            Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) | Value::Keyed(all) => {
+                4 + all.iter().map(Value::encoded_bytes).sum::<usize>()
+            }
+        }
     }
 
     /// Returns a deep copy, which does not keep the original's buffers alive.
@@ -302,15 +320,20 @@ impl Value {
     }
 }
 
+#[inline(never)]
+fn size_of_all(all: &[Value]) -> usize {
+    all.iter().map(Value::size_bytes).sum()
+}
+
 fn put_number(tag: u8, number: u64, out: &mut BytesMut) {
     out.put_u8(tag);
     out.put_u64(number);
 }
 
 fn put_text(tag: u8, text: &[u8], out: &mut BytesMut) {
+    let [a, b, c, d] = (text.len() as u32).to_be_bytes();
     out.reserve(5 + text.len());
-    out.put_u8(tag);
-    out.put_u32(text.len() as u32);
+    out.put_slice(&[tag, a, b, c, d]);
     out.put_slice(text);
 }
 
@@ -351,8 +374,8 @@ fn decode_all(reader: &mut Reader<'_>, depth: u8) -> Result<Vec<Value>, BadBytes
         return Err(reader.bad("arrays are too deep"));
     }
     let count = reader.count(1)?;
-    // A `Value` is much larger than its smallest encoding, so the vector grows only as values are decoded.
-    let mut all = Vec::new();
+    // A `Value` is much larger than its smallest encoding, so a long vector grows only as values are decoded.
+    let mut all = Vec::with_capacity(count.min(RESERVED_VALUES));
     for _ in 0..count {
         all.push(decode(reader, depth - 1)?);
     }

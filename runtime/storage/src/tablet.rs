@@ -480,18 +480,6 @@ impl TabletStore {
         Ok(value)
     }
 
-    /// Loads the data rows of recently written keys into the processor's cache, which is faster than waiting
-    /// for each in turn.
-    pub fn touch_keys<'k>(&self, keys: impl Iterator<Item = (&'k Namespace, &'k [u8])>) {
-        let (mut row, mut hashes) = (Vec::new(), Vec::with_capacity(ROWS_PER_TOUCH));
-        for (namespace, key) in keys {
-            set_data_row(namespace, key, &mut row);
-            hashes.push(HashedRow::new(&row).hash);
-        }
-        let state = self.read();
-        hashes.chunks(ROWS_PER_TOUCH).for_each(|hashes| state.memtable.touch(hashes.iter().copied()));
-    }
-
     /// Passes the value of each row to `visit`, without a copy. The value is `Some(None)` if the row does not
     /// exist, and `None` if only the engine knows it. `visit` must not use the store.
     pub fn visit_in_memory<'r>(
@@ -569,6 +557,18 @@ impl Rows for TabletStore {
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.get_with(row, || Ok(()))
+    }
+
+    /// Only the rows of recently written keys are loaded.
+    fn touch_keys(&self, keys: &[(&Namespace, &[u8])]) {
+        let (mut row, mut hashes, state) = (Vec::new(), [0; ROWS_PER_TOUCH], self.read());
+        for keys in keys.chunks(ROWS_PER_TOUCH) {
+            for (hash, (namespace, key)) in hashes.iter_mut().zip(keys) {
+                set_data_row(namespace, key, &mut row);
+                *hash = HashedRow::new(&row).hash;
+            }
+            state.memtable.touch(hashes[..keys.len()].iter().copied());
+        }
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {

@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::time::Instant;
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use dkc_platform::blocking::{SHORT, has_threads, leave_runtime};
 use dkc_tablet::Rows;
 
@@ -71,6 +72,10 @@ impl Rows for TimedRows<'_> {
     fn note_progress(&self) {
         // Only `GiveUp` fails, and no write uses it.
         let _ = self.before_row();
+    }
+
+    fn touch_keys(&self, keys: &[(&Namespace, &[u8])]) {
+        self.store.touch_keys(keys);
     }
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {

@@ -177,11 +177,15 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         // copy.
         let is_read =
             || matches!(&item.write, Write::Operations(all) if !all.is_write() && all.step().is_none());
-        let (needs_row, has_rows) =
-            (is_large(outcome) && !is_read(), !self.tablet.replays(OldRule::SmallStoredReplies));
-        self.tablet.sessions.keep(item, outcome, needs_row && has_rows);
-        if needs_row && !has_rows {
+        if !is_large(outcome) {
+            self.tablet.sessions.keep(item, outcome);
+        } else if is_read() {
+            self.tablet.sessions.keep(item, &Outcome::Unknown);
+        } else if self.tablet.replays(OldRule::SmallStoredReplies) {
+            self.tablet.sessions.keep(item, &Outcome::Unknown);
             self.tablet.sessions.keep_unstored(item, outcome);
+        } else {
+            self.tablet.sessions.keep_in_row(item, outcome);
         }
     }
 
@@ -192,7 +196,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             return Ok(outcome);
         }
         // A driver's write records its capability itself. That is `Standby` even if the write needs `Swaps`.
-        if !item.write.is_from_driver() {
+        if self.tablet.capability < Capability::NEWEST && !item.write.is_from_driver() {
             self.use_capability(item.write.capability());
         }
         if let Write::Operations(part) = &item.write

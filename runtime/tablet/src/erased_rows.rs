@@ -4,6 +4,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use dkc_kv::codec::BadBytes;
 
 use crate::Rows;
@@ -55,6 +56,10 @@ impl<R: Rows> Rows for Adapter<'_, R> {
 
     fn note_progress(&self) {
         self.rows.note_progress();
+    }
+
+    fn touch_keys(&self, keys: &[(&Namespace, &[u8])]) {
+        self.rows.touch_keys(keys);
     }
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, RowError> {

@@ -80,6 +80,7 @@ mod oversized_calls;
 mod own_rows;
 mod page;
 mod paged_string;
+pub mod prefetch;
 mod read;
 mod recount;
 mod removal;
@@ -130,7 +131,7 @@ use rows::{
 use sessions::Sessions;
 pub use sessions::{
     KEEP_MIN_MS, KEPT_VALUE_MAX_BYTES, LARGE_REPLIES_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX,
-    is_row_of_session,
+    is_reply_row, is_row_of_session,
 };
 pub use sizes::NamespaceSizes;
 pub use split::{ChildTablet, Split};
@@ -216,6 +217,9 @@ pub trait Rows {
     /// Called for each element that a write changes. A write that builds a new collection reads no stored
     /// row, so the store would not notice that it takes long.
     fn note_progress(&self) {}
+
+    /// Announces that the data rows of these keys are needed next (see [`prefetch`]).
+    fn touch_keys(&self, _keys: &[(&Namespace, &[u8])]) {}
 }
 
 /// The rows to write, in key order. `None` deletes the row.
@@ -459,7 +463,8 @@ impl Tablet {
         let mut outcomes = Vec::with_capacity(batch.items.len());
         // The items after a deferred one are deferred too, because they may belong to its run (O1).
         let mut is_deferred = false;
-        for item in &batch.items {
+        context.changes.reserve(batch.items.iter().map(|item| item.write.command_count()).sum());
+        for item in prefetch::ahead_of(&batch.items, rows) {
             is_deferred |= may_defer && context.must_defer(item);
             outcomes.push(if is_deferred { Outcome::NotHere } else { context.item(item)? });
             // A promotion starts the clock, which the next items of this entry must see.

@@ -12,6 +12,7 @@
 //! *Invariant (R1):* a row counts with the size of its encoded value, in whichever form it is kept.
 
 mod content;
+mod order;
 #[cfg(test)]
 mod tests;
 
@@ -64,6 +65,12 @@ struct RunningCommand {
 }
 
 impl Overlay {
+    /// Makes room for this many further rows.
+    pub fn reserve(&mut self, rows: usize) {
+        self.rows.reserve(rows);
+        self.by_hash.reserve(rows, |at| self.rows[*at].hash);
+    }
+
     /// Writes a row, or removes it with `None`.
     pub fn insert(&mut self, row: Vec<u8>, value: Option<Bytes>) {
         self.write(row, value.map_or(Content::Removed, Content::Encoded));
@@ -157,8 +164,7 @@ impl Overlay {
         let sizes =
             rows.iter().map(|(row, value)| ROW_COST_BYTES + row.len() + value.as_ref().map_or(0, Bytes::len));
         let bytes = self.bytes + sizes.sum::<usize>();
-        self.rows.reserve(rows.len());
-        self.by_hash.reserve(rows.len(), |at| self.rows[*at].hash);
+        self.reserve(rows.len());
         self.extend(rows);
         self.bytes = bytes;
     }
@@ -224,6 +230,11 @@ impl Overlay {
     /// Returns the changes of all finished commands.
     pub fn into_changes(mut self) -> Changes {
         self.roll_back();
-        self.rows.into_iter().map(|changed| (changed.row, changed.content.into_value())).collect()
+        let order = order::sorted_positions(&self.rows, |changed| &changed.row);
+        let take = |at: usize| {
+            let ChangedRow { row, content, .. } = &mut self.rows[at];
+            (std::mem::take(row), std::mem::replace(content, Content::Removed).into_value())
+        };
+        order.into_iter().map(take).collect()
     }
 }

@@ -7,6 +7,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use dkc_cluster::ring::SlotId;
 use dkc_kv::codec::BadBytes;
 
@@ -50,6 +51,10 @@ impl<E: From<BadBytes>> Rows for OwnRows<'_, E> {
 
     fn note_progress(&self) {
         self.rows.note_progress();
+    }
+
+    fn touch_keys(&self, keys: &[(&Namespace, &[u8])]) {
+        self.rows.touch_keys(keys);
     }
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, E> {

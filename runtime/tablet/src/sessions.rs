@@ -109,7 +109,13 @@ fn reply_row(slot: SlotId, id: u64, sequence: u64) -> Vec<u8> {
 
 /// Whether a row holds a session or one of its replies.
 pub fn is_row_of_session(row: &[u8]) -> bool {
-    matches!(row, [KIND_SESSION, ..] | [KIND_ELEMENT, _, _, 0, 0, 0, 0, 0, 0, 0, 0, ..])
+    row.first() == Some(&KIND_SESSION) || is_reply_row(row)
+}
+
+/// Whether a row holds a large reply. Such a row is never overwritten, and is usually removed at once.
+#[inline]
+pub fn is_reply_row(row: &[u8]) -> bool {
+    matches!(row, [KIND_ELEMENT, _, _, 0, 0, 0, 0, 0, 0, 0, 0, ..])
 }
 
 /// Whether the outcome is too large for the row of its session.
@@ -238,18 +244,25 @@ impl Sessions {
         })
     }
 
-    /// Keeps the outcome of an item that was applied. A large one gets a row if `may_add_row` is set.
-    pub fn keep(&mut self, item: &Item, outcome: &Outcome, may_add_row: bool) {
+    /// Keeps the outcome of an item that was applied. It must not be large.
+    pub fn keep(&mut self, item: &Item, outcome: &Outcome) {
+        self.keep_as(item, |_| Kept::Here(encoded(outcome)));
+    }
+
+    /// Keeps a large outcome in a row of its own.
+    pub fn keep_in_row(&mut self, item: &Item, outcome: &Outcome) {
+        let Some(slot) = slot_of_item(item) else { return self.keep(item, &Outcome::Unknown) };
+        self.keep_as(item, |replies| {
+            let reply = encoded(outcome);
+            let bytes = reply.len() as u32;
+            replies.insert(reply_row(slot, item.session, item.sequence), Some(reply));
+            Kept::InRow { slot, bytes }
+        });
+    }
+
+    fn keep_as(&mut self, item: &Item, kept: impl FnOnce(&mut Changes) -> Kept) {
         let Some(session) = self.by_id.get_mut(&item.session) else { return };
-        let kept = match (may_add_row && is_large(outcome)).then(|| slot_of_item(item)).flatten() {
-            Some(slot) => {
-                let reply = encoded(outcome);
-                let bytes = reply.len() as u32;
-                self.replies.insert(reply_row(slot, item.session, item.sequence), Some(reply));
-                Kept::InRow { slot, bytes }
-            }
-            None => Kept::Here(outcome_to_store(outcome)),
-        };
+        let kept = kept(&mut self.replies);
         session.keep(item.sequence, kept);
         if session.answers.len() > REPLIES_PER_SESSION_MAX {
             let oldest = session.answers[0].0;
@@ -367,10 +380,13 @@ fn outcome_to_store(outcome: &Outcome) -> Bytes {
 }
 
 fn encoded(outcome: &Outcome) -> Bytes {
-    let value_bytes = if let Outcome::Reply(reply) = outcome { reply.value_bytes() } else { 0 };
-    let mut out = BytesMut::with_capacity(OUTCOME_TYPICAL_BYTES + value_bytes);
+    let mut out = BytesMut::with_capacity(match outcome {
+        Outcome::Reply(Reply::Value(value)) => 2 + value.encoded_bytes(),
+        Outcome::Reply(reply) => OUTCOME_TYPICAL_BYTES + reply.value_bytes(),
+        _ => 1,
+    });
     encode_outcome(outcome, &mut out);
-    // The estimate is far too high for many small elements, and the store counts only a row's length.
+    // The store counts only a row's length, so the buffer must have no spare capacity.
     Vec::from(out).into_boxed_slice().into()
 }
 

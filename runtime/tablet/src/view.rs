@@ -37,6 +37,12 @@ pub struct ExistingRecord {
     pub is_live: bool,
 }
 
+/// See the fields of [`ExistingRecord`].
+pub struct Liveness {
+    pub is_counted: bool,
+    pub is_live: bool,
+}
+
 impl ExistingRecord {
     /// Returns the time of the record's expiry row.
     pub fn due_ms(&self) -> Option<u64> {
@@ -147,12 +153,18 @@ impl<R: Rows> View<'_, R> {
         string_bytes: usize,
         head: Option<Head>,
     ) -> ExistingRecord {
-        let state = self.tablet.namespaces.get(&key.namespace);
-        let is_counted = state.is_some_and(|state| record.version > state.flushed_version);
-        let is_live = state.is_some_and(|state| {
-            self.tablet.is_live_in(&key.namespace, state, record.version, record.expires_at_ms)
-        });
+        let Liveness { is_counted, is_live } = self.liveness(key, record.version, record.expires_at_ms);
         ExistingRecord { record, string_bytes, head, is_counted, is_live }
+    }
+
+    #[inline]
+    pub fn liveness(&self, key: &Key, version: u64, expires_at_ms: Option<u64>) -> Liveness {
+        let state = self.tablet.namespaces.get(&key.namespace);
+        Liveness {
+            is_counted: state.is_some_and(|state| version > state.flushed_version),
+            is_live: state
+                .is_some_and(|state| self.tablet.is_live_in(&key.namespace, state, version, expires_at_ms)),
+        }
     }
 
     /// Visits the rows that have a prefix, starting at `prefix` followed by `from`, until `visit` returns

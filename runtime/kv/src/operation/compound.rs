@@ -144,6 +144,7 @@ impl StreamStart {
 }
 
 impl CompoundAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use CompoundAct::*;
         match self {

@@ -12,17 +12,18 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::stream::{EntryDeletion, References, StreamId};
 use super::{
     Act, CompoundAct, Content, FieldAct, GeoAct, HashAct, HyperLogLogAct, KeyAct, ListAct, NamespaceAct,
-    Script, SetAct, SetAnswer, Sort, SortedSetAct, StreamAct, StringAct,
+    Operation, Operations, Script, SetAct, SetAnswer, Sort, SortedSetAct, StreamAct, StringAct,
 };
-use crate::Expiry;
 use crate::channels::Message;
-use crate::codec::{pack, unpack};
+use crate::codec::{Reader, pack, unpack};
+use crate::{Expiry, Key};
 
 /// The first byte of the cursor that stands for [`Act::ReadPart`].
 const READ_PART: u8 = 0;
@@ -108,6 +109,25 @@ stored_acts! {
     Fields(fields: Vec<Bytes>, act: FieldAct),
     Namespace(act: NamespaceAct),
     Compound(act: Box<CompoundAct>),
+}
+
+/// The operations for which `decode_operations` makes room before it has read them.
+const RESERVED_OPERATIONS: usize = 1024;
+
+/// Reads what [`Operations::encode`] has written. Unlike the derived `Deserialize`, it does not copy the
+/// keys, each of which a tablet clones again.
+pub(super) fn decode_operations(reader: &mut Reader<'_>) -> Option<Operations> {
+    let length = reader.u32().ok()?;
+    let mut from = postcard::Deserializer::from_bytes(reader.raw(length as usize).ok()?);
+    let (namespace, key, watched, count): (&[u8], &[u8], _, usize) =
+        Deserialize::deserialize(&mut from).ok()?;
+    let key = Key { namespace: Namespace::from_bytes(namespace)?, bytes: reader.share(key) };
+    let mut all = Vec::with_capacity(count.min(RESERVED_OPERATIONS));
+    for _ in 0..count {
+        let key = reader.share(Deserialize::deserialize(&mut from).ok()?);
+        all.push(Operation { key, act: Act::deserialize(&mut from).ok()? });
+    }
+    Some(Operations { key, watched, all })
 }
 
 fn export(mark: u8, rest: &[u8]) -> StreamAct {

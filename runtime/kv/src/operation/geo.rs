@@ -20,6 +20,7 @@ pub enum GeoAct {
 }
 
 impl GeoAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use GeoAct::*;
         match self {

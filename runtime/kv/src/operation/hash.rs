@@ -94,6 +94,7 @@ pub enum HashAct {
 }
 
 impl HashAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use HashAct::*;
         match self {
@@ -132,6 +133,7 @@ pub enum FieldAct {
 }
 
 impl FieldAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use FieldAct::*;
         match self {

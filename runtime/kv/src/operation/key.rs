@@ -155,6 +155,7 @@ impl Content {
 }
 
 impl KeyAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use KeyAct::*;
         match self {

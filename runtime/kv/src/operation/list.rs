@@ -119,6 +119,7 @@ pub enum ListAct {
 }
 
 impl ListAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use ListAct::*;
         match self {

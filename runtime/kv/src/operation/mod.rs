@@ -233,6 +233,10 @@ impl Act {
         if usage.is_composed { Capability::Scripts } else { usage.capability }
     }
 
+    fn other_keys(&self) -> (&[Bytes], &[(Bytes, Bytes)]) {
+        self.usage().other_keys()
+    }
+
     /// Returns the action if it is a compound one.
     pub fn as_compound(&self) -> Option<&CompoundAct> {
         if let Act::Compound(act) = self { Some(act) } else { None }
@@ -257,6 +261,7 @@ impl Act {
             || matches!(self, Act::Stream(StreamAct::Group { act: stream::GroupAct::Consumers, .. }))
     }
 
+    #[inline(always)]
     pub(crate) fn usage(&self) -> Usage<'_> {
         match self {
             Act::String(act) => act.usage(),
@@ -310,8 +315,10 @@ impl Operation {
     }
 
     /// Returns every key that the operation names.
+    #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        std::iter::once(&self.key).chain(self.act.usage().other_keys())
+        let (keys, with_values) = self.act.other_keys();
+        std::iter::once(&self.key).chain(keys).chain(with_values.iter().map(|(key, _)| key))
     }
 
     /// Returns the size of the value that a `RESTORE` carries, or 0 for any other operation.
@@ -372,11 +379,10 @@ impl Operations {
     }
 
     /// Reads encoded operations. It refuses more than [`BULK_OPERATIONS_MAX`] of them, and variants from a
-    /// later release.
+    /// later release. The first key of each operation is a slice of the reader's buffer.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Operations, BadBytes> {
-        let bytes = reader.bytes()?;
-        let operations: Operations =
-            postcard::from_bytes(&bytes).map_err(|_| reader.bad("operations are unknown here"))?;
+        let operations =
+            encoding::decode_operations(reader).ok_or_else(|| reader.bad("operations are unknown here"))?;
         if operations.commands().len() > BULK_OPERATIONS_MAX {
             return Err(reader.bad("too many operations"));
         }

@@ -44,6 +44,7 @@ pub enum NamespaceAct {
 }
 
 impl NamespaceAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use NamespaceAct::*;
         match self {

@@ -90,6 +90,7 @@ pub enum SetAct {
 }
 
 impl SetAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use SetAct::*;
         match self {

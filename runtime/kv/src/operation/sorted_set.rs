@@ -271,6 +271,7 @@ pub enum SortedSetAct {
 }
 
 impl SortedSetAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use SortedSetAct::*;
         match self {

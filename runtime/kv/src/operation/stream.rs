@@ -142,6 +142,7 @@ pub enum GroupAct {
 }
 
 impl GroupAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use GroupAct::*;
         match self {
@@ -231,6 +232,7 @@ pub enum StreamAct {
 }
 
 impl StreamAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use StreamAct::*;
         match self {

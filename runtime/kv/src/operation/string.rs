@@ -203,6 +203,7 @@ impl BitFieldAct {
 }
 
 impl StringAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use StringAct::*;
         match self {
@@ -239,6 +240,7 @@ pub enum HyperLogLogAct {
 }
 
 impl HyperLogLogAct {
+    #[inline(always)]
     pub(super) fn usage(&self) -> Usage<'_> {
         use HyperLogLogAct::*;
         match self {

@@ -1,5 +1,6 @@
 //! Defines the properties of an action that routing, replication and quotas need. Each action declares them
-//! in one arm of its type's `usage`.
+//! in one arm of its type's `usage`. Those functions are inlined, so that a caller computes only the field
+//! that it needs.
 
 use bytes::Bytes;
 
@@ -65,7 +66,7 @@ impl<'a> Usage<'a> {
     }
 
     /// Returns the keys that the action names in addition to the key of its operation.
-    pub fn other_keys(self) -> impl Iterator<Item = &'a Bytes> {
-        self.keys.iter().chain(self.keys_with_values.iter().map(|(key, _)| key))
+    pub fn other_keys(self) -> (&'a [Bytes], &'a [(Bytes, Bytes)]) {
+        (self.keys, self.keys_with_values)
     }
 }

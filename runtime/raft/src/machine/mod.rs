@@ -42,7 +42,7 @@ use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::RECORDS;
 use dkc_kv::quota::Quota;
 use dkc_kv::standby::{Mode, StandbyState};
-use dkc_kv::{Capability, Read, Reply, Value, Write, channels};
+use dkc_kv::{Capability, Read, Reply, Value, channels};
 use dkc_platform::blocking::{LongRwLock, LongWriteGuard};
 use dkc_platform::contain::catch;
 use dkc_services::feed_buffer::{FeedBuffer, ReplicaFeed};
@@ -451,10 +451,7 @@ impl Machine {
             return found;
         }
         let at_once = self.state.try_read().map(|state| {
-            self.touch_keys(reads.clone().map(|(read, _)| match read {
-                Read::Operations(all) => (read.key(), all.commands()),
-                _ => (read.key(), &[][..]),
-            }));
+            self.touch_keys(reads.clone());
             self.read_rows(&state, LongWorkPolicy::GiveUp, reads.clone(), bytes_max, now_ms, locks)
         });
         let found = match at_once {
@@ -781,8 +778,12 @@ impl Machine {
             batch.now_ms = dkc_platform::clock::now_ms();
         }
         let starts = Batch::starts(proposal);
-        let used = batch.items.iter().map(|item| item.write.capability());
-        let used = used.chain(starts.map(Layout::capability)).max().unwrap_or_default();
+        let used = if tablet.capability() == Capability::NEWEST {
+            Capability::NEWEST
+        } else {
+            let used = batch.items.iter().map(|item| item.write.capability());
+            used.chain(starts.map(Layout::capability)).max().unwrap_or_default()
+        };
         let started = Batch::starts_capability(proposal);
         *self.capability.lock() = started.unwrap_or(used);
         started.into_iter().for_each(|capability| tablet.start_with_next_batch(capability));
@@ -790,10 +791,6 @@ impl Machine {
             return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
         *has_table = batch.items.iter().any(|item| matches!(item.write.kind(), WriteKind::LoadTable { .. }));
-        self.touch_keys(batch.items.iter().map(|item| match &item.write {
-            Write::Operations(all) => (item.write.key(), all.commands()),
-            write => (write.key(), &[][..]),
-        }));
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
         let value_max_bytes = self.bounds.value_max_bytes;
         tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false, starts }));

@@ -1,7 +1,6 @@
 //! Finds the rows that reads and writes will need, and has the store load them beforehand. Otherwise they
 //! would wait for the disk one by one, while they hold the lock of the tablet's state.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use dkc_kv::{Key, Operation, Operations, Read, Write};
@@ -9,6 +8,7 @@ use dkc_platform::contain::catch;
 use dkc_platform::retry::Retry;
 use dkc_storage::{CacheMiss, MemoryProbe};
 use dkc_tablet::Batch;
+use dkc_tablet::prefetch::NextKeys;
 use dkc_tablet::rows::data_row;
 use tokio::time::{Instant, timeout};
 
@@ -20,8 +20,6 @@ use crate::types::{Entry, Payload};
 const SERIAL_ROWS_MAX: usize = 12;
 /// The most rows that are prefetched together, so that they do not evict each other from the cache.
 const PREFETCH_ROWS_MAX: usize = 4096;
-/// With fewer keys there is little to overlap, and more would evict each other from the processor's cache.
-const TOUCHED_KEYS: RangeInclusive<usize> = 4..=2048;
 /// A probe gives up on an answer of this size.
 const PROBED_BYTES_MAX: usize = 128 << 10;
 /// The pause before a probe is repeated because an entry was being applied.
@@ -45,24 +43,18 @@ fn data_rows_of_batch(batch: &Batch) -> Vec<Vec<u8>> {
 }
 
 impl Machine {
-    /// Loads the data rows of keys into the processor's cache, if there are enough of them to gain from it.
-    /// Each request has its first key, and its operations if it consists of them.
-    pub(super) fn touch_keys<'a>(
-        &self,
-        requests: impl Iterator<Item = (Option<&'a Key>, &'a [Operation])> + Clone,
-    ) {
-        let keys = requests.filter_map(|(first, operations)| {
-            let Key { namespace, bytes } = first?;
-            let later = operations.array_windows().filter(|[last, next]| last.key != next.key);
-            Some(
-                std::iter::once(bytes)
-                    .chain(later.map(|[_, next]| &next.key))
-                    .map(move |key| (namespace, &key[..])),
-            )
-        });
-        if keys.clone().flatten().nth(*TOUCHED_KEYS.start() - 1).is_some() {
-            self.store.touch_keys(keys.flatten().take(*TOUCHED_KEYS.end()));
+    /// Loads the data rows of the reads' keys into the processor's cache.
+    pub(super) fn touch_keys<'a>(&self, reads: impl Iterator<Item = (&'a Read, u32)>) {
+        let (mut keys, mut reads) = (NextKeys::default(), reads.map(|(read, _)| read).peekable());
+        while let Some(read) = reads.next() {
+            match read {
+                Read::Operations(all) => keys.add(read.key(), all.commands()),
+                // A lone get must not allocate.
+                _ if keys.is_empty() && reads.peek().is_none() => return,
+                _ => keys.add(read.key(), &[]),
+            }
         }
+        keys.touch(&self.store);
     }
 
     pub(crate) fn is_disk_slow(&self) -> bool {

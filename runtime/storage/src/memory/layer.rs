@@ -108,7 +108,7 @@ impl Layer {
 
     /// Loads the rows with the first `ROWS_PER_TOUCH` hashes into the processor's cache. A single lookup
     /// waits for memory five times in turn. Each of these loops has independent loads, which overlap.
-    pub fn touch(&self, hashes: impl Iterator<Item = u64>) {
+    pub fn touch(&self, hashes: impl Iterator<Item = u64>, with_values: bool) {
         let mut buckets = [None; ROWS_PER_TOUCH];
         for (bucket, hash) in buckets.iter_mut().zip(hashes) {
             *bucket = self.by_hash.iter_hash(widen_hash(hash as u32)).next();
@@ -122,7 +122,7 @@ impl Layer {
         );
         let mut all = 0;
         for entry in entries.into_iter().flatten() {
-            let value = entry.value.as_deref().unwrap_or_default();
+            let value = entry.value.as_deref().filter(|_| with_values).unwrap_or_default();
             for byte in
                 [entry.row.first(), entry.row.last(), value.first(), value.get(value.len() / 2), value.last()]
             {

@@ -4,7 +4,8 @@
 //! *Invariant (D5):* a frozen generation has the rows and the position of one moment between two commits.
 //!
 //! *Invariant:* a removed row stays here as a tombstone, because otherwise an older value in the engine would
-//! reappear. The exception is a row that the cache knew to be absent when it entered the growing layer.
+//! reappear. The exception is a row that was absent when it entered the growing layer. The cache knows that,
+//! and it holds for every row of a large reply.
 
 use std::iter::Peekable;
 use std::ops::{Bound, RangeInclusive};
@@ -14,11 +15,11 @@ use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
-use dkc_tablet::Changes;
+use dkc_tablet::{Changes, is_reply_row};
 
 use super::cache::RowCache;
 use super::hashed_row::HashedRow;
-use super::layer::{Layer, LayerRows, WriteEffect};
+use super::layer::{Layer, LayerRows, ROWS_PER_TOUCH, WriteEffect};
 use super::sorted_run::RUN_ROW_OVERHEAD_BYTES;
 use crate::position::Position;
 use crate::row_prefix::RowLocation;
@@ -99,18 +100,25 @@ impl Memtables {
     pub fn commit(&mut self, changes: Changes, entry_bytes: Option<usize>, cache: &RowCache) -> Growth {
         let mut growth = Growth { replay_bytes: entry_bytes.unwrap_or(0) as u64, ..Growth::default() };
         let divisor = if entry_bytes.is_some() { VALUE_REPLAY_DIVISOR } else { 1 };
-        for (row, value) in changes {
+        let hashes = Vec::from_iter(changes.keys().map(|row| HashedRow::new(row).hash));
+        for (at, (row, value)) in changes.into_iter().enumerate() {
+            if at % ROWS_PER_TOUCH == 0 && hashes.len() >= ROWS_PER_TOUCH {
+                self.growing.touch(hashes[at..].iter().copied(), false);
+            }
             let row_bytes = row.len() + ROW_OVERHEAD_BYTES;
             let value_bytes = size_of_value(&value);
             growth.replay_bytes += (ROW_REPLAY_BYTES + row.len() + value_bytes / divisor) as u64;
-            let row = HashedRow::new(&row);
+            let (row, is_reply) = (HashedRow { hash: hashes[at], bytes: &row }, is_reply_row(&row));
+            let is_new_reply = is_reply && value.is_some();
             // A row that is already in the growing layer cannot be in the cache.
-            let (added_rows, old_value_bytes) = match self.growing.write(row, value, || cache.invalidate(row))
-            {
+            let is_new = || cache.invalidate(row) || is_new_reply;
+            let (added_rows, old_value_bytes) = match self.growing.write(row, value, is_new) {
                 WriteEffect::Added => (1_i64, 0),
                 WriteEffect::Replaced(before) => (0, size_of_value(&before)),
                 WriteEffect::Dropped(before) => {
-                    cache.keep(row, None);
+                    if !is_reply {
+                        cache.keep(row, None);
+                    }
                     (-1, size_of_value(&before))
                 }
             };
@@ -152,7 +160,7 @@ impl Memtables {
 
     /// See [`Layer::touch`].
     pub fn touch(&self, hashes: impl Iterator<Item = u64>) {
-        self.growing.touch(hashes);
+        self.growing.touch(hashes, true);
     }
 
     /// Returns the value of a row in the frozen generation, unless the row was written again since.

@@ -203,14 +203,17 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(value)
     }
 
+    #[inline]
+    fn may_have_expired(&self) -> bool {
+        self.tablet.expiry_not_before_ms.is_some_and(|at_ms| at_ms <= self.tablet.clock_ms())
+    }
+
     /// Removes a key if it has expired, or else its expired fields, and publishes the events. It does nothing
     /// before the tablet has used `Capability::Settings`, which introduced both key events and expiring
     /// fields.
     pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
         let now_ms = self.tablet.clock_ms();
-        if self.tablet.replays(OldRule::NoKeyEvents)
-            || self.tablet.expiry_not_before_ms.is_none_or(|at_ms| at_ms > now_ms)
-        {
+        if self.tablet.replays(OldRule::NoKeyEvents) || !self.may_have_expired() {
             return Ok(());
         }
         let key = key_of(namespace, key);

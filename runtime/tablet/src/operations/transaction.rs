@@ -312,7 +312,9 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Carries out one operation of the running command, after removing the expired data of its keys.
     pub fn step(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
-        operation.keys().try_for_each(|key| self.settle(namespace, key))?;
+        if self.may_have_expired() {
+            operation.keys().try_for_each(|key| self.settle(namespace, key))?;
+        }
         self.view().note_if_oversized(namespace, operation)?;
         self.meter.reset();
         let writes_before = self.changes.writes();

@@ -7,6 +7,7 @@ mod locks;
 mod plan;
 mod table;
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -239,12 +240,9 @@ impl Transactions {
 /// Whether all keys are in one slot. Slaves and servers check this too, but the tablet does not rely on them.
 pub fn is_in_one_slot(operations: &Operations) -> bool {
     let Key { namespace, bytes } = &operations.key;
-    let mut others = operations.named_keys().filter(|key| *key != bytes).peekable();
-    if others.peek().is_none() || namespace.tag().is_some() {
-        return true;
-    }
-    let slot = slot_of(namespace, bytes);
-    others.all(|key| slot_of(namespace, key) == slot)
+    let slot = LazyCell::new(|| slot_of(namespace, bytes));
+    namespace.tag_hash().is_some()
+        || operations.named_keys().all(|key| key == bytes || slot_of(namespace, key) == *slot)
 }
 
 /// Returns whether a pattern of `SORT` may name a key outside the slot of the sorted key.

@@ -112,7 +112,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let until_ms = self.resolve(expiry);
         if let Content::String(text) = content {
             let key_row = self.find_row(key)?;
-            self.put_string(key_row, text.clone(), 0, None)?;
+            self.put_string(key_row, text, 0, None)?;
         } else {
             for act in ValuePart::from(content.clone()).into_writes(usize::MAX).into_iter().flatten() {
                 self.operation(&key.namespace, &Operation { key: key.bytes.clone(), act })?;

@@ -192,7 +192,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(Value::Integer(0));
         }
         let Some(head) = key_row.any_head() else {
-            self.put_string(target, record.value, record.flags, record.expires_at_ms)?;
+            self.put_string(target, &record.value, record.flags, record.expires_at_ms)?;
             return Ok(Value::Integer(1));
         };
         if head.is_string() && head.bytes > self.tablet.value_max_bytes as u64 {

@@ -5,7 +5,7 @@ mod bits;
 mod hyperloglog;
 mod lcs;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use dkc_kv::decimal::SumError;
 use dkc_kv::number::{CounterError, Delta};
 use dkc_kv::operation::{BitFieldAct, BitOperator, Condition, SetAnswer, StringAct};
@@ -16,7 +16,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::migrate::OldRule;
 use crate::paged_string::{Edit, Text};
-use crate::rows::{RecordHeader, encode_record};
+use crate::rows::{RecordHeader, borrow_string, data_row, encode_record};
 use crate::view::{KeyRow, View};
 
 /// The limit on the product of the two lengths in `LCS`. That many comparisons take about 20 ms.
@@ -85,7 +85,11 @@ impl<R: Rows> View<'_, R> {
 
     /// Loads the whole value of a string.
     pub(super) fn text(&self, key: &Key) -> ActResult<Option<Bytes>, R> {
-        text_of(&self.find_with_value(key)?)
+        let Some(mut row) = self.row(&data_row(key))? else { return Ok(None) };
+        let Some(record) = borrow_string(&row) else { return text_of(&self.find_with_value(key)?) };
+        let is_live = self.liveness(key, record.version, record.expires_at_ms).is_live;
+        row.advance(row.len() - record.value.len());
+        Ok(is_live.then_some(row))
     }
 
     /// Finds a string without loading its pages.
@@ -231,7 +235,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if is_met {
             let kept_ms = key_row.live().and_then(|record| record.expires_at_ms);
             let expires_at_ms = expiry.map_or(kept_ms, |expiry| self.resolve(expiry));
-            self.put_string(key_row, value.clone(), 0, expires_at_ms)?;
+            self.put_string(key_row, value, 0, expires_at_ms)?;
         }
         Ok(match answer {
             SetAnswer::Okay if is_met => Value::OKAY,
@@ -261,7 +265,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         for (key, value) in all {
             let key_row = self.view().find_without_value(&key)?;
-            self.put_string(key_row, value, 0, None)?;
+            self.put_string(key_row, &value, 0, None)?;
         }
         Ok(if only_if_none { Value::Integer(1) } else { Value::OKAY })
     }
@@ -321,7 +325,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         match length {
             0 if key_row.live().is_some() => self.remove(key_row),
             0 => {}
-            _ => self.put_string(key_row, result.into(), 0, None)?,
+            _ => self.put_string(key_row, &result, 0, None)?,
         }
         Ok(Value::count(length))
     }
@@ -353,13 +357,13 @@ impl<R: Rows> ApplyContext<'_, R> {
         let key_row = self.find_row(key)?;
         let (flags, expires_at_ms) =
             key_row.live().map_or((0, None), |record| (record.flags, record.expires_at_ms));
-        self.put_string(key_row, value, flags, expires_at_ms)
+        self.put_string(key_row, &value, flags, expires_at_ms)
     }
 
     pub(super) fn put_string(
         &mut self,
         key_row: KeyRow,
-        value: Bytes,
+        value: &[u8],
         flags: u32,
         expires_at_ms: Option<u64>,
     ) -> ActResult<(), R> {
@@ -367,7 +371,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return fault(Fault::TooLarge);
         }
         let header = self.new_header(flags, expires_at_ms);
-        self.put(key_row, &header, encode_record(&header, [&value, &[]]), value.len());
+        self.put(key_row, &header, encode_record(&header, [value, &[]]), value.len());
         Ok(())
     }
 
