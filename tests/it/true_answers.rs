@@ -1,5 +1,7 @@
 //! Tests that Redis clients get true answers with default settings, from several slaves of a real cluster.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::sync::Barrier;
 
 use crate::applications::{LIMIT, slaves};
@@ -249,4 +251,35 @@ fn client_kill_refuses_an_address_that_two_clients_have() {
     drop(first);
     wait_for_clients(&mut operator, 1);
     assert_eq!(last(&mut operator, &format!("client kill addr {address}")), "1");
+}
+
+#[test]
+fn a_subscriber_with_many_channels_is_told_if_it_misses_a_message_of_another_database() {
+    let loopback = Loopback::registered(1);
+    let [port] = slaves(&loopback, [("c0", "{app}")]);
+    let channels: String = (0..20_000).map(|number| format!(" c{number}")).collect();
+    let subscribe = || {
+        let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
+        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        stream
+            .write_all(&dkc_resp::command(&Vec::from_iter(
+                format!("subscribe{channels}").split(' ').map(str::as_bytes),
+            )))
+            .unwrap();
+        let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+        assert!(lines.any(|line| line == ":20000"));
+        lines
+    };
+    let (mut first, mut publisher) = (subscribe(), Client::to(&port));
+    assert_eq!(last(&mut publisher, "publish c19999 own"), "1");
+    assert!(first.any(|line| line == "own"));
+    pipe(&mut publisher, "select 3 ; publish c19999 missed");
+    assert_eq!(first.next(), None);
+
+    let mut second = subscribe();
+    wait_for("the subscription", LIMIT, || {
+        (last(&mut publisher, "pubsub numsub c19999") == "[c19999 1]").then_some(())
+    });
+    assert_eq!(last(&mut publisher, "publish c19999 other"), "1");
+    assert!(second.any(|line| line == "other"));
 }

@@ -91,6 +91,10 @@ impl Inbox {
         self.changed.notify_one();
     }
 
+    pub fn is_closed(&self) -> bool {
+        self.waiting.lock().is_closed
+    }
+
     /// Removes and returns the oldest messages, up to about [`BYTES_PER_TAKE`]. The list is empty if none are
     /// queued. Returns `None` once the inbox is closed and empty.
     pub fn take(&self) -> Option<Vec<PushItem>> {

@@ -79,7 +79,7 @@ async fn a_subscription_does_not_get_around_a_password() {
 }
 
 #[tokio::test]
-async fn subscriptions_beyond_the_limit_of_guests_stay_in_their_database() {
+async fn many_topics_are_not_copied_to_unused_databases() {
     let names = ["a", "b", "c"].map(|letter| letter.repeat(800_000));
     let found = subscribed_in([None, None], &[&["subscribe", &names[0], &names[1], &names[2]]]).await;
     assert_eq!(found, "default");

@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::overflow::Overflow;
 use crate::databases::DATABASES;
 use crate::protocol::{Protocol, Service};
 use crate::resp::answer::{unpack_reply, value_of};
@@ -41,8 +42,8 @@ use crate::resp::inbox::{Inbox, PushItem};
 /// All topics must fit into one query to the leader, which keeps them in memory. A subscribe that would
 /// exceed the limit gets an error, and its connection is closed.
 const TOPICS_MAX_BYTES: usize = 32 * 1024 * 1024;
-/// The part of [`TOPICS_MAX_BYTES`] that guests may use, so that the copies in the 15 other hubs together
-/// stay below that limit. A guest's subscription that would exceed it succeeds without joining the hub.
+/// The part of [`TOPICS_MAX_BYTES`] that guests may use in a database without messages, so that the copies in
+/// 15 such hubs together stay below that limit. `overflow.rs` covers the other subscriptions.
 const GUEST_TOPICS_MAX_BYTES: usize = TOPICS_MAX_BYTES / DATABASES as usize;
 /// How long a pair remembers which databases the slave's certificate allows.
 const ALLOWED_TTL: Duration = Duration::from_secs(1);
@@ -77,6 +78,8 @@ pub struct Change {
 #[derive(Default)]
 pub struct Hubs {
     running: Mutex<HashMap<Namespace, mpsc::WeakUnboundedSender<Change>>>,
+    /// Whether each database may have had a message.
+    used: Mutex<HashMap<Namespace, Arc<AtomicBool>>>,
     /// The last result of [`Hubs::allowed_databases`], and its time.
     allowed: Mutex<Option<(Instant, Vec<Namespace>)>>,
     /// Lets subscribers that arrive together share one round of queries.
@@ -116,7 +119,9 @@ impl Hubs {
             let (sender, changes) = mpsc::unbounded_channel();
             hubs.insert(namespace.clone(), sender.downgrade());
             let name = format!("pubsub {} {namespace}", service.listen);
-            let work = run(service.router.clone(), namespace.clone(), changes);
+            let overflow = Overflow::new(self.used.lock().entry(namespace.clone()).or_default().clone());
+            let hub = Hub { listener: random::unique_u64(), overflow, ..Hub::default() };
+            let work = run(hub, service.router.clone(), namespace.clone(), changes);
             dkc_platform::task::spawn(service.workers.register(&name, work));
             sender
         })
@@ -150,8 +155,12 @@ async fn quiet_time(router: &Router, namespace: &Namespace) -> Duration {
     }
 }
 
-async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::UnboundedReceiver<Change>) {
-    let mut hub = Hub { listener: random::unique_u64(), ..Hub::default() };
+async fn run(
+    mut hub: Hub,
+    router: Router,
+    mut namespace: Namespace,
+    mut changes: mpsc::UnboundedReceiver<Change>,
+) {
     let (mut incarnation, mut switches) = (router.incarnation(), router.switches());
     loop {
         while let Ok(change) = changes.try_recv() {
@@ -165,7 +174,8 @@ async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::Unboun
         let delivery = if hub.has_changes() {
             listen(&router, &namespace, hub.next_request()).await
         } else {
-            let (has_subscribers, failures) = (!hub.topics.is_empty(), hub.failures);
+            let (has_subscribers, failures) =
+                (!hub.topics.is_empty() || !hub.overflow.is_empty(), hub.failures);
             let request = hub.next_request();
             let poll = async {
                 if failures > 0 {
@@ -205,8 +215,10 @@ async fn run(router: Router, mut namespace: Namespace, mut changes: mpsc::Unboun
             }
             Ok(Delivery::Messages { now, reached, messages }) => {
                 hub.deliver(now, reached, messages);
-                if hub.has_late_guests {
-                    hub.close_late_guests(quiet_time(&router, &namespace).await);
+                if hub.has_late_guests || !hub.overflow.is_empty() {
+                    let (asked_at, quiet_time) = (Instant::now(), quiet_time(&router, &namespace).await);
+                    hub.close_late_guests(quiet_time);
+                    hub.overflow.check(asked_at, quiet_time);
                 }
             }
             Ok(Delivery::UnknownBase) => hub.known = 0,
@@ -243,8 +255,7 @@ struct Hub {
     topics_bytes: usize,
     /// The part of `topics_bytes` that belongs to guests.
     guest_bytes: usize,
-    /// Whether the log already says that a guest did not fit.
-    has_reported_full: bool,
+    overflow: Overflow,
     /// Whether a member may have `late_since` set.
     has_late_guests: bool,
     /// The number of polls that have failed in a row.
@@ -295,13 +306,17 @@ impl Hub {
         } else {
             let bytes: usize = change.topics.iter().map(size_bytes).sum();
             let is_full = self.topics_bytes + bytes > TOPICS_MAX_BYTES;
-            if change.is_guest && (is_full || self.guest_bytes + bytes > GUEST_TOPICS_MAX_BYTES) {
-                if !std::mem::replace(&mut self.has_reported_full, true) {
-                    tracing::warn!("too many subscriptions: new ones get no messages from other databases");
-                }
+            if change.is_guest
+                && (is_full || self.guest_bytes + bytes > GUEST_TOPICS_MAX_BYTES)
+                && self.overflow.try_add(&change.inbox, change.asked_at)
+            {
                 return change.answer(Ok(()));
             }
             if is_full {
+                // A guest may have stopped waiting for the error.
+                if change.done.is_closed() {
+                    change.inbox.close();
+                }
                 return change.answer(Err(RouteError::Refused(format!(
                     "the subscriptions of a pair have at most {TOPICS_MAX_BYTES} bytes"
                 ))));
@@ -373,6 +388,9 @@ impl Hub {
             }
             change.answer(Ok(()));
         }
+        if !messages.is_empty() {
+            self.overflow.note_message();
+        }
         messages.into_iter().for_each(|(position, message)| self.broadcast(position, Arc::new(message)));
         while let Some((_, change)) =
             self.draining.pop_front_if(|(until, _)| *until <= reached || self.topics.is_empty())
@@ -397,7 +415,9 @@ impl Hub {
     /// Disconnects the late guests that may have missed a message. The database has had none for
     /// `quiet_time`.
     fn close_late_guests(&mut self, quiet_time: Duration) {
-        self.has_late_guests = false;
+        if !std::mem::take(&mut self.has_late_guests) {
+            return;
+        }
         for member in self.topics.values_mut().flat_map(HashMap::values_mut) {
             if member.late_since.take().is_some_and(|since| since.elapsed() >= quiet_time) {
                 member.inbox.close();
@@ -445,9 +465,10 @@ impl Hub {
     fn fail(&mut self, namespace: &Namespace, error: RouteError) {
         let Hub { listener, generation, has_late_guests, .. } = *self;
         let (failures, mut has_closed) = (self.failures.saturating_add(1), false);
+        let overflow = std::mem::take(&mut self.overflow);
         let lost = std::mem::replace(
             self,
-            Hub { listener, generation, failures, has_late_guests, ..Hub::default() },
+            Hub { listener, generation, failures, has_late_guests, overflow, ..Hub::default() },
         );
         for (topic, members) in lost.topics {
             for (id, member) in members {

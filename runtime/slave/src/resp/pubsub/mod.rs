@@ -1,4 +1,5 @@
 //! Serves publish and subscribe.
 
 pub(super) mod hub;
+mod overflow;
 pub(super) mod subscriber;
