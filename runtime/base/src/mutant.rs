@@ -128,6 +128,8 @@ mutants! {
     RetryWithoutSession,
     /// The leader puts the last two writes of a run into the log in the wrong order.
     RunReordered,
+    /// The reads that follow a write start before that write is applied.
+    ReadsOvertakeTheirWrite,
     /// Only the first write of a retried run is looked up in its session, so the others are repeated.
     RunRepeated,
     /// The change feed leaves out a log entry without reporting a gap.

@@ -135,11 +135,12 @@ pub struct ReplySender {
     destination: Option<Destination>,
     /// See [`ReplySender::accepting_no_entry`].
     accepts_no_entry: bool,
+    then: Option<Box<dyn FnOnce(bool) + Send + Sync>>,
 }
 
 impl ReplySender {
     fn to(destination: Destination) -> ReplySender {
-        ReplySender { destination: Some(destination), accepts_no_entry: false }
+        ReplySender { destination: Some(destination), accepts_no_entry: false, then: None }
     }
 
     /// Sets whether a write without effect may be answered without a log entry. That needs a sender that
@@ -147,6 +148,11 @@ impl ReplySender {
     pub fn accepting_no_entry(mut self, is_accepted: bool) -> ReplySender {
         self.accepts_no_entry = is_accepted;
         self
+    }
+
+    /// Sets the work to do after the answer is sent. Its argument says whether that was a reply.
+    pub fn then(&mut self, work: impl FnOnce(bool) + Send + Sync + 'static) {
+        self.then = Some(Box::new(work));
     }
 
     pub(crate) fn accepts_no_entry(&self) -> bool {
@@ -222,7 +228,7 @@ impl ReplySender {
 
     /// Creates a responder that discards the answer.
     pub fn nobody() -> ReplySender {
-        ReplySender { destination: None, accepts_no_entry: false }
+        ReplySender { destination: None, accepts_no_entry: false, then: None }
     }
 
     /// Waits until the connection has room and it is this sender's turn to send bulk data. Returns `None` if
@@ -256,6 +262,7 @@ impl ReplySender {
             Answer::Busy => refused("busy"),
             Answer::Unknown => refused("outcome unknown"),
         }
+        let is_reply = matches!(answer, Answer::Reply(_));
         match self.destination.take() {
             Some(Destination::Connection { sender, id, group }) => {
                 let bytes = value_bytes(&answer);
@@ -270,6 +277,7 @@ impl ReplySender {
             }
             None => {}
         }
+        self.then.take().into_iter().for_each(|work| work(is_reply));
     }
 }
 

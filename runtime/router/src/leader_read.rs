@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::mutant::Mutant;
-use dkc_cluster::wire::{Frame, Kind, WIRE_VERSION_WITNESSES, Witnessed};
+use dkc_cluster::wire::{AfterWrite, Frame, Kind, WIRE_VERSION_WITNESSES, Witnessed, WriteId};
 use dkc_kv::operation::Act;
 use dkc_kv::{Command, Read};
 use dkc_net::{Client, ExtensionLimits, NetError, Receive};
@@ -25,9 +25,25 @@ pub(super) struct LeaderRead<'a> {
     /// `Request` or `Reads`.
     pub kind: Kind,
     pub until: Instant,
+    /// The write whose reply the server must wait for.
+    pub after: Option<WriteId>,
 }
 
 impl LeaderRead<'_> {
+    /// Sends the read without witnesses.
+    pub fn submit_alone<R: Receive + 'static>(
+        self,
+        receiver: Box<R>,
+        encode: impl FnOnce(&R, &mut BytesMut),
+    ) {
+        let LeaderRead { client, kind, until, route, after, .. } = self;
+        let outer = if after.is_some() { Kind::AfterWrite } else { kind };
+        client.submit_held(outer, route.place.tablet.group(), until, receiver, |receiver, out| {
+            after.into_iter().for_each(|write| AfterWrite::encode_head(write, kind, out));
+            encode(receiver, out);
+        });
+    }
+
     /// Sends the read like [`Client::submit_held`], with witnesses if there are any.
     pub fn submit<R: Receive + 'static>(self, receiver: Box<R>, encode: impl FnOnce(&R, &mut BytesMut)) {
         let LeaderRead { client, kind, until, route, .. } = self;
@@ -38,12 +54,21 @@ impl LeaderRead<'_> {
             .round_for(group, self.leader, |skipped| choose(&self, skipped))
             .and_then(|it| Some((it.clone(), it.expected?)))
         else {
-            return client.submit_held(kind, group, until, receiver, encode);
+            return self.submit_alone(receiver, encode);
         };
         let mut body = BytesMut::with_capacity(128);
         encode(&receiver, &mut body);
-        let read = WitnessedRead { receiver, round, client: client.clone(), kind, group, until, body };
-        client.submit_held(Kind::Witnessed, group, until, Box::new(read), |read, out| {
+        let read = WitnessedRead {
+            receiver,
+            round,
+            client: client.clone(),
+            kind,
+            group,
+            until,
+            body,
+            follows_write: self.after.is_some(),
+        };
+        LeaderRead { kind: Kind::Witnessed, ..self }.submit_alone(Box::new(read), |read, out| {
             Witnessed::encode(term, &read.round.witnesses, read.kind, &read.body, out);
         });
     }
@@ -83,6 +108,8 @@ struct WitnessedRead<R> {
     group: GroupId,
     until: Instant,
     body: BytesMut,
+    /// Such a read is not sent again, because its answer does not prove that the write has been applied.
+    follows_write: bool,
 }
 
 impl<R: Receive + 'static> Receive for WitnessedRead<R> {
@@ -91,10 +118,10 @@ impl<R: Receive + 'static> Receive for WitnessedRead<R> {
             return self.receiver.receive(answer);
         }
         self.round.clone().after_verdict(move |is_confirmed| {
-            let WitnessedRead { receiver, client, kind, group, until, body, .. } = *self;
+            let WitnessedRead { receiver, client, kind, group, until, body, follows_write, .. } = *self;
             if is_confirmed {
                 receiver.receive(answer);
-            } else {
+            } else if !follows_write {
                 client.submit(kind, group, until, receiver, |out| out.put_slice(&body));
             }
         });

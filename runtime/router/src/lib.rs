@@ -57,6 +57,7 @@ mod leader_read;
 mod multi_get;
 mod names;
 mod nearest_replica;
+mod ordered_reads;
 mod partner;
 mod placement;
 mod pushes;

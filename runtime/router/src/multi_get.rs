@@ -74,7 +74,7 @@ impl Router {
             let receiver = Box::new(FrameInFlight { shared, state, node, deadline, batch, index });
             let client = client.lane_at(started);
             let (client, kind, until) = (&client, Kind::Reads, started + timeout);
-            LeaderRead { view: &view, route: &route, leader: node, client, kind, until }.submit(
+            LeaderRead { view: &view, route: &route, leader: node, client, kind, until, after: None }.submit(
                 receiver,
                 |_, out| {
                     let timeout_ms = timeout.as_millis().max(1) as u32;

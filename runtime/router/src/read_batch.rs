@@ -1,28 +1,25 @@
 //! Batches reads that were started together and belong to one tablet. They share one request frame and one
 //! reply frame, which makes a multi-get cheaper for both sides. A read that gets no result this way is sent
-//! again individually, with the normal retries, unless the reads must keep their order.
+//! again individually, with the normal retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::wire::{
-    Answer, Frame, Kind, READS_MAX, Reads, UNORDERED_READS_MAX, WIRE_VERSION_ORDERED_READS, decode_answers,
-};
-use dkc_kv::{Command, Key};
+use dkc_cluster::wire::{Answer, Frame, Kind, Reads, UNORDERED_READS_MAX, decode_answers};
+use dkc_kv::Command;
 use dkc_net::{Client, ExtensionLimits, NetError, Receive};
 use dkc_platform::activity::refused;
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
-use crate::batch::{ReplyBatch, all_done};
+use crate::batch::ReplyBatch;
 use crate::in_flight::{FIRST_ATTEMPT_TIMEOUT, InFlightCommand};
 use crate::leader_read::{LeaderRead, is_simple_read};
 use crate::routes::{Route, View};
 use crate::session::TabletState;
-use crate::{AdmitValue, Call, Outcome, RouteError, Router, Shared, TOO_SLOW, relay};
+use crate::{Call, RouteError, Shared, TOO_SLOW, relay};
 
 /// A call and its index among the calls that were started together.
 pub(super) type IndexedCall = (usize, Call);
@@ -37,8 +34,6 @@ struct ReadsInFlight {
     deadline: Instant,
     /// The deadline has passed although the leader had just confirmed that it leads.
     is_leader_slow: bool,
-    /// A read without a result fails, because a retry would come after the later reads.
-    is_ordered: bool,
     batch: Arc<ReplyBatch>,
 }
 
@@ -86,7 +81,6 @@ pub(super) fn send(
                         started,
                         deadline,
                         is_leader_slow: false,
-                        is_ordered: false,
                         batch,
                     };
                     let lane = (!batched.are_tracked()).then(|| client.clone().lane_at(started));
@@ -99,52 +93,9 @@ pub(super) fn send(
     rest
 }
 
-impl Router {
-    /// Makes one attempt to execute bounded reads of one tablet in their order. A read that would need a
-    /// retry fails. Returns `None`, and sends nothing, if the reads cannot share a frame or their leader is
-    /// not ready.
-    pub fn try_reads_in_order(
-        &self,
-        calls: Vec<Call>,
-        admit: Arc<dyn AdmitValue>,
-    ) -> Option<impl Future<Output = Vec<Outcome>> + use<>> {
-        let shared = self.current();
-        let (view, first) = (shared.view()?, calls.first()?.command.key()?);
-        let place = view.place_of_key(first);
-        let is_here = |key: &Key| {
-            key.namespace == first.namespace
-                && (key.namespace.tag_hash().is_some() || view.place_of_key(key) == place)
-        };
-        let fits = |call: &Call| may_batch(call) && call.command.key().is_some_and(is_here);
-        let route = view.route(place);
-        let (node, client) = leader_of(&view, &route)?;
-        if client.wire_version() < WIRE_VERSION_ORDERED_READS
-            || calls.len() > READS_MAX
-            || !calls.iter().all(fits)
-        {
-            return None;
-        }
-        self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
-        let (batch, started) = (ReplyBatch::new(calls.len(), Some(admit)), Instant::now());
-        let reads = ReadsInFlight {
-            calls: calls.into_iter().enumerate().collect(),
-            state: route.state.clone(),
-            node,
-            started,
-            deadline: started + shared.deadline(),
-            is_leader_slow: false,
-            is_ordered: true,
-            batch: batch.clone(),
-            shared,
-        };
-        reads.submit(&client.lane_at(started), &view, &route);
-        Some(all_done(batch))
-    }
-}
-
 /// Returns true for a read that goes to the leader of its key and sets `reply_is_bounded`. A read that may
 /// return a large value gets its own frame.
-fn may_batch(call: &Call) -> bool {
+pub(super) fn may_batch(call: &Call) -> bool {
     let is_read = matches!(call.command, Command::Read(_)) && !spans_slots(&call.command);
     is_read && call.reply_is_bounded && call.tablet.is_none() && call.staleness_max_ms.is_none()
 }
@@ -177,17 +128,14 @@ impl ReadsInFlight {
             && !are_tracked
             && self.calls.iter().all(|(_, call)| is_simple_read(&call.command))
         {
-            let read = LeaderRead { view, route, leader: self.node, client, kind: Kind::Reads, until };
+            let read =
+                LeaderRead { view, route, leader: self.node, client, kind: Kind::Reads, until, after: None };
             return read.submit(Box::new(self), encode);
         }
         client.submit_held(Kind::Reads, group, until, Box::new(self), encode);
     }
 
     fn send_alone(&self, (index, call): IndexedCall) {
-        if self.is_ordered {
-            let untried = RouteError::Unreachable { after_ms: 0, why: String::new() };
-            return self.batch.complete(index, Err(untried), false);
-        }
         InFlightCommand::begin(&self.shared, call, self.started, self.batch.clone(), index);
     }
 }

@@ -1,6 +1,7 @@
 //! Provides fake servers on loopback whose answers a test scripts. They use real certificates and
 //! connections, but no Raft.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,8 +14,8 @@ use dkc_cluster::ring::{
     ActionProgress, MemberAction, Node, RingMap, ServiceState, TabletPlace, tablet_ranges,
 };
 use dkc_cluster::wire::{
-    Answer, CertifyOutcome, Frame, Hello, Kind, Progress, ReadAny, Reads, Refusal, Relay, Request, Run,
-    decode_ring_watch, encode_answers, encode_invalidate,
+    AfterWrite, Answer, CertifyOutcome, Frame, Hello, Kind, Progress, ReadAny, Reads, Refusal, Relay,
+    Request, Run, decode_ring_watch, encode_answers, encode_invalidate,
 };
 use dkc_net::testing::{AdmitAll, Authority, free_address};
 use dkc_net::{Admit, Alpn, Connection, Listener, NodeRole, Peer, Sender, Tls};
@@ -233,8 +234,10 @@ async fn serve(
     relayed: Relayed,
 ) {
     let mut replies = Replies { sender: connection.sender.clone(), late: Vec::new() };
+    let mut held = Vec::new();
     while let Ok(batch) = connection.frames.next_batch().await {
-        for frame in batch {
+        let mut batch = VecDeque::from(batch);
+        while let Some(frame) = batch.pop_front() {
             if stop.is_down.load(Ordering::SeqCst) {
                 return;
             }
@@ -302,6 +305,10 @@ async fn serve(
                         Err(_) => {}
                     }
                 }
+                Kind::AfterWrite => {
+                    let AfterWrite { write, kind, body } = AfterWrite::decode(frame.body).unwrap();
+                    held.push((write, Frame { kind, body, ..frame }));
+                }
                 Kind::Request | Kind::Relay => {
                     // A relay always reaches its target.
                     let (answering, request) = match frame.kind {
@@ -317,7 +324,14 @@ async fn serve(
                             (leader, request)
                         }
                     };
-                    if !replies.act(script(answering, &request, frame.group.tablet().unwrap()), frame) {
+                    let act = script(answering, &request, frame.group.tablet().unwrap());
+                    for (_, reads) in held.extract_if(.., |(write, _)| *write == request.write_id()) {
+                        match act {
+                            Act::Answer(Answer::Reply(_)) => batch.push_front(reads),
+                            _ => send(&connection.sender, &reads, &Answer::Busy),
+                        }
+                    }
+                    if !replies.act(act, frame) {
                         return;
                     }
                 }

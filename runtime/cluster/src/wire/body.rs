@@ -31,12 +31,12 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use dkc_base::ids::{NodeId, RingVersion};
-use dkc_kv::codec::PutFields;
+use dkc_kv::codec::{PutFields, Reader};
 use dkc_kv::{Command, codec};
 
 use super::{
-    Answer, CertifyOutcome, EnrolAnswer, EnrolRequest, Hello, Kind, Progress, READS_MAX, RUN_MAX, ReadAny,
-    Reads, Refusal, Relay, Request, Run, UNORDERED_READS_MAX, Witnessed,
+    AfterWrite, Answer, CertifyOutcome, EnrolAnswer, EnrolRequest, Hello, Kind, Progress, READS_MAX, RUN_MAX,
+    ReadAny, Reads, Refusal, Relay, Request, Run, UNORDERED_READS_MAX, Witnessed, WriteId,
 };
 use crate::meta::codec::{decode_versioned, encode_versioned};
 use crate::ring::{RingDifference, RingMap};
@@ -84,6 +84,11 @@ fn require_end(body: &Bytes, what: &'static str) -> Result<(), BadBody> {
 }
 
 impl Request {
+    /// Returns the session and the sequence number.
+    pub fn write_id(&self) -> WriteId {
+        WriteId { session: self.session, sequence: self.sequence }
+    }
+
     /// Returns a request without a route, a session or a timeout.
     pub fn new(command: Command) -> Request {
         Request {
@@ -201,6 +206,24 @@ impl Witnessed {
     }
 }
 
+impl AfterWrite {
+    /// Appends what comes before the body of the frame inside.
+    pub fn encode_head(write: WriteId, kind: Kind, out: &mut BytesMut) {
+        out.put_u64(write.session);
+        out.put_u64(write.sequence);
+        out.put_u8(kind as u8);
+    }
+
+    /// Decodes the frame, but not the body inside it.
+    pub fn decode(mut body: Bytes) -> Result<AfterWrite, BadBody> {
+        let what = "reads after a write";
+        require_bytes(&body, 17, what)?;
+        let (write, number) = (WriteId { session: body.get_u64(), sequence: body.get_u64() }, body.get_u8());
+        let kind = [Kind::Reads, Kind::Witnessed].into_iter().find(|kind| *kind as u8 == number);
+        Ok(AfterWrite { write, kind: kind.ok_or(BadBody::Layout { what, rule: "it holds reads" })?, body })
+    }
+}
+
 /// Appends the bytes that `part` writes, prefixed with their length.
 pub(super) fn put_part(out: &mut BytesMut, part: impl FnOnce(&mut BytesMut)) {
     let begin = out.len();
@@ -229,6 +252,11 @@ impl Reads {
         out.put_u32(epoch);
         out.put_u32(timeout_ms);
         out.put_u8(are_tracked.into());
+        Reads::encode_commands(commands, out);
+    }
+
+    /// Appends further commands to a batch.
+    pub fn encode_commands<'c>(commands: impl Iterator<Item = &'c Command>, out: &mut BytesMut) {
         commands.for_each(|command| put_part(out, |out| codec::encode_command(command, out)));
     }
 
@@ -317,10 +345,21 @@ pub fn encode_answers<'a>(answers: impl Iterator<Item = &'a Answer>, out: &mut B
 }
 
 /// Decodes the answers to `Reads` or to a `Run`. Their values are slices of `body`.
-pub fn decode_answers(mut body: Bytes) -> Result<Vec<Answer>, BadBody> {
-    let mut answers = Vec::with_capacity(UNORDERED_READS_MAX);
-    while !body.is_empty() {
-        answers.push(Answer::decode(take_part(&mut body, "answers")?)?);
+pub fn decode_answers(body: Bytes) -> Result<Vec<Answer>, BadBody> {
+    let (mut answers, mut reader) = (Vec::with_capacity(UNORDERED_READS_MAX), Reader::new(&body, "answers"));
+    while reader.remaining() > 0 {
+        let bytes = reader.u32()? as usize;
+        let start = body.len() - reader.remaining();
+        if body.get(start) != Some(&tag::REPLY) {
+            answers.push(Answer::decode(reader.slice(bytes)?)?);
+            continue;
+        }
+        // A reply is read in place, which saves a slice of the body.
+        reader.u8()?;
+        answers.push(Answer::Reply(reader.reply()?));
+        if body.len() - reader.remaining() != start + bytes {
+            return Err(reader.bad("a reply has another length than announced").into());
+        }
     }
     Ok(answers)
 }

@@ -53,7 +53,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// All frame kinds.
-    pub const ALL: [Kind; 36] = [
+    pub const ALL: [Kind; 37] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -90,6 +90,7 @@ impl Kind {
         Kind::SurveyQuestion,
         Kind::SurveyAnswer,
         Kind::Witnessed,
+        Kind::AfterWrite,
     ];
 
     /// Returns the kind with this number, or `None` if this release does not know it.

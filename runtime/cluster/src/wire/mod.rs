@@ -43,7 +43,7 @@ pub const WIRE_VERSION_UNNEGOTIATED: u8 = 1;
 /// The first version with `Kind::TermQuery` and `Kind::Witnessed`.
 pub const WIRE_VERSION_WITNESSES: u8 = 22;
 /// From this version on, `Reads` may have [`READS_MAX`] reads, and its replies are from moments in their
-/// order.
+/// order. It is also the first version with `Kind::AfterWrite`.
 pub const WIRE_VERSION_ORDERED_READS: u8 = 22;
 /// The first version with `Kind::Survey`.
 pub const WIRE_VERSION_SURVEYS: u8 = 22;
@@ -164,6 +164,30 @@ pub enum Kind {
     SurveyAnswer = 41,
     /// A slave's [`Witnessed`] read, which is answered like the frame inside it. Since wire version 22.
     Witnessed = 42,
+    /// A slave's reads that come [`AfterWrite`], which are answered like the frame inside. Since wire version
+    /// 22.
+    AfterWrite = 43,
+}
+
+/// Identifies a write of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WriteId {
+    /// The session's id.
+    pub session: u64,
+    /// The write's number in the session.
+    pub sequence: u64,
+}
+
+/// Reads that start once the server has sent the reply to a write. The write's `Request` comes after this
+/// frame, on the same connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AfterWrite {
+    /// The write that the reads follow.
+    pub write: WriteId,
+    /// The kind of the frame inside, which is `Reads` or `Witnessed`.
+    pub kind: Kind,
+    /// The body of the frame inside.
+    pub body: Bytes,
 }
 
 /// A `Request` or `Reads` whose sender asks other voters for their term. The sender uses the answer only if

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use crate::batch::ReplyBatch;
 use crate::late_reply::LateReply;
 use crate::leader_read::{LeaderRead, is_simple_read};
+use crate::ordered_reads::{FollowingReads, OrderedReads};
 use crate::routes::{Route, View};
 use crate::session::{Session, TabletState};
 use crate::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
@@ -124,6 +125,7 @@ pub(super) struct InFlightCommand {
     followers: LaterCommands,
     /// The kind of the original read, if this command is a read that a run sends through the log.
     logged_read: Option<LoggedRead>,
+    following_reads: Option<Box<FollowingReads>>,
 }
 
 /// The error of the last attempt. It is formatted only when it is reported, because the next attempt usually
@@ -159,6 +161,13 @@ impl InFlightCommand {
     /// Makes the first attempt.
     pub fn begin(shared: &Arc<Shared>, call: Call, started: Instant, batch: Arc<ReplyBatch>, index: usize) {
         InFlightCommand::new(shared, call, started, batch, index).send();
+    }
+
+    /// Makes the first attempt of a write, which takes the reads along.
+    pub fn begin_before(shared: &Arc<Shared>, write: Call, batch: Arc<ReplyBatch>, reads: FollowingReads) {
+        let mut command = InFlightCommand::new(shared, write, Instant::now(), batch, 0);
+        command.following_reads = Some(Box::new(reads));
+        command.send();
     }
 
     fn new(
@@ -202,12 +211,14 @@ impl InFlightCommand {
             index,
             followers: LaterCommands::default(),
             logged_read: None,
+            following_reads: None,
         })
     }
 
     /// Makes one attempt. It chooses the server and sends the command, or else schedules a retry or finishes
     /// the command.
     pub fn send(mut self: Box<Self>) {
+        let reads = self.following_reads.as_mut().and_then(|reads| reads.take_for_attempt());
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
             return self.finish(outcome);
         }
@@ -244,7 +255,7 @@ impl InFlightCommand {
                 return self.send_follower_read(&client, route.place.tablet, until, staleness_max_ms);
             }
         }
-        self.send_to_leader(&view, &route, until);
+        self.send_to_leader(&view, &route, until, reads);
     }
 
     /// Returns the route to the tablet of the command's key, or to the tablet that the call names.
@@ -285,7 +296,13 @@ impl InFlightCommand {
 
     /// Sends the command to the presumed leader, directly or through a relay. Schedules a retry if neither
     /// is possible now.
-    fn send_to_leader(mut self: Box<Self>, view: &View, route: &Route<'_>, until: Instant) {
+    fn send_to_leader(
+        mut self: Box<Self>,
+        view: &View,
+        route: &Route<'_>,
+        until: Instant,
+        reads: Option<OrderedReads>,
+    ) {
         let (leader, voters) = (route.state.leader(), &route.place.voters);
         self.node = leader;
         let Some(link) = view.use_link(leader) else {
@@ -312,10 +329,20 @@ impl InFlightCommand {
                 if let count @ 1.. = self.sendable_later_commands(&client, view, route.place.tablet) {
                     return self.submit_run(&client, group, until, count);
                 }
+                if let Some(reads) = reads.filter(|_| self.session.is_some()) {
+                    reads.submit(&self.shared, view, route, (leader, &client), Some(self.request.write_id()));
+                }
                 let encode = |held: &Self, out: &mut _| client.script_sources().encode(&held.request, out);
                 if self.may_have_witnesses() {
-                    let read =
-                        LeaderRead { view, route, leader, client: &client, kind: Kind::Request, until };
+                    let read = LeaderRead {
+                        view,
+                        route,
+                        leader,
+                        client: &client,
+                        kind: Kind::Request,
+                        until,
+                        after: None,
+                    };
                     return read.submit(self, encode);
                 }
                 client.submit_held(Kind::Request, group, until, self, encode);

@@ -9,6 +9,7 @@ mod admission;
 mod backup_access;
 mod connections;
 mod enrolment;
+mod following_reads;
 mod gets;
 mod hidden_twin;
 mod member_sources;
@@ -40,6 +41,7 @@ use dkc_platform::retry::Retry;
 use dkc_raft::Group;
 use dkc_raft::inbound::{messages, snapshots};
 use dkc_raft::replication::witnesses;
+use following_reads::FollowingReads;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -154,11 +156,18 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
     let mut ring = port.ring.subscribe();
     let backup = BackupAccess::of(&connection, &port.control);
     let mut held = QueuedFrames::default();
+    let ((mut following, mut released), mut ready) =
+        (FollowingReads::new(connection.sender.clone()), Vec::new());
     loop {
         tokio::select! {
+            1.. = released.recv_many(&mut ready, PENDING_JOBS_MAX), if queries.has_room(work.len()) => {
+                connection.sender.ready().await;
+                let batch = std::mem::take(&mut ready);
+                dispatch_frames(&port, &connection, batch, &mut work, &mut following, &queries, backup.as_ref());
+            }
             Ok(()) = takes_part.changed(), if !held.is_empty() => {
                 let batch = held.pass(Vec::new(), *takes_part.borrow_and_update());
-                dispatch_frames(&port, &connection, batch, &mut work, &queries, backup.as_ref());
+                dispatch_frames(&port, &connection, batch, &mut work, &mut following, &queries, backup.as_ref());
             }
             // Check on every ring change whether the peer has lost its access, because a removed node may
             // keep an idle connection open. If so, close the connection. The peer learns the reason when its
@@ -175,7 +184,7 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
                 if held.is_full() {
                     return connection.sender.close("too many messages before this server may take part");
                 }
-                dispatch_frames(&port, &connection, batch, &mut work, &queries, backup.as_ref());
+                dispatch_frames(&port, &connection, batch, &mut work, &mut following, &queries, backup.as_ref());
             }
             Some(()) = work.next(), if !work.is_empty() => {}
         }
@@ -203,6 +212,7 @@ fn dispatch_frames(
     connection: &Connection,
     batch: Vec<Frame>,
     work: &mut FuturesUnordered<Work>,
+    following: &mut FollowingReads,
     queries: &QueryCounter,
     backup: Option<&Arc<BackupAccess>>,
 ) {
@@ -232,7 +242,12 @@ fn dispatch_frames(
         }
         match frame.kind {
             Kind::Request | Kind::Reads if gets.take(&frame, witnessed_term).is_some() => {}
-            Kind::Request => port.requests.take(frame, witnessed_term, connection, &mut reads),
+            Kind::Request => port.requests.take(frame, witnessed_term, connection, &mut reads, following),
+            Kind::AfterWrite => {
+                if let Err(error) = following.hold(frame) {
+                    return connection.sender.close(&error.to_string());
+                }
+            }
             Kind::Reads => {
                 port.requests.take_reads(frame, witnessed_term, connection, &mut reads);
             }

@@ -12,7 +12,7 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::meta::middle_of;
 use dkc_cluster::ring::{RingMap, TabletPlace, slot_of};
 use dkc_cluster::wire;
-use dkc_cluster::wire::{Answer, Frame, Kind, Progress, ReadAny, Request, Run};
+use dkc_cluster::wire::{Answer, Frame, Kind, Progress, ReadAny, Request, Run, WriteId};
 use dkc_kv::layout::Serving;
 use dkc_kv::operation::transaction::UNDECIDED;
 use dkc_kv::{Command, Operations, Read, Write};
@@ -23,6 +23,7 @@ use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
 use super::access::Access;
+use super::following_reads::FollowingReads;
 use super::hidden_twin;
 use crate::disk::Disk;
 use crate::state::known_ring::KnownRing;
@@ -117,9 +118,13 @@ impl Requests {
         witnessed_term: Option<u64>,
         connection: &Connection,
         reads: &mut Reads,
+        following: &mut FollowingReads,
     ) {
-        let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
+        let mut respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
         let mut request = Request::decode(frame.body);
+        if let Ok(request) = &request {
+            following.attach(request.write_id(), &mut respond);
+        }
         if let Ok(request) = &mut request
             && let Err(unknown) = connection.sender.script_sources().restore(&mut request.command)
         {

@@ -2,11 +2,13 @@
 //! slots, so a pipeline may span tablets, and a split may divide it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_kv::{Command, Operations, Read, Reply, Write};
 use dkc_platform::simulation::world;
 use dkc_resp::{Request, request};
+use dkc_router::{AdmitValue, Call, Outcome, Router};
 
 use crate::clients::{Client, Clients, key, number_of};
 use crate::record::PipelineStep;
@@ -37,6 +39,23 @@ fn pieces(reply: Reply) -> Vec<u64> {
     }
 }
 
+struct Unlimited;
+
+impl AdmitValue for Unlimited {
+    fn admit(&self, _: usize) -> bool {
+        true
+    }
+}
+
+/// Returns the outcomes of the write and of the reads that were answered with it.
+async fn write_then_read(router: &Router, mut commands: Vec<Command>) -> Vec<Outcome> {
+    let write = Call::from(commands.remove(0));
+    let reads =
+        Vec::from_iter(commands.into_iter().map(|read| Call { reply_is_bounded: true, ..read.into() }));
+    let (outcome, of_reads) = router.execute_then_read(write, reads.iter(), Arc::new(Unlimited)).await;
+    std::iter::once(outcome).chain(of_reads).collect()
+}
+
 impl Clients {
     pub async fn send_pipelines(&self, client: &Client) {
         while !self.is_over.get() {
@@ -45,14 +64,22 @@ impl Clients {
                 let number = FIRST_KEY + generation * KEYS + world().draw(KEYS.into()) as u32;
                 (number, world().chance(75).then(|| self.value()))
             };
-            let planned: Vec<(u32, Option<u64>)> = (0..2 + world().draw(STEPS_MAX - 1)).map(draw).collect();
+            let mut planned: Vec<(u32, Option<u64>)> =
+                (0..2 + world().draw(STEPS_MAX - 1)).map(draw).collect();
+            let has_one_write = planned[0].1.is_some() && world().chance(25);
+            if has_one_write {
+                let key = planned[0].0;
+                planned[1..].fill((key, None));
+            }
             let command = |(number, piece): &(u32, Option<u64>)| match piece {
                 Some(piece) => append(*number, *piece),
                 None => Command::Read(Read::Get { key: key(*number) }),
             };
             let commands = planned.iter().map(command).collect();
-            let outcomes =
-                client.with_router(async move |router| router.execute_in_order(commands, None).await);
+            let outcomes = client.with_router(async move |router| match has_one_write {
+                true => write_then_read(&router, commands).await,
+                false => router.execute_in_order(commands, None).await,
+            });
             let steps = planned.into_iter().zip(outcomes.await).filter_map(|((key, piece), outcome)| {
                 self.record.count(if outcome.is_ok() {
                     "pipelined calls answered"

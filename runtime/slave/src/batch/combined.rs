@@ -9,8 +9,8 @@ use dkc_kv::{Command, Fault, Operation, Operations, Read, Reply, StoreMode, Valu
 /// The limits of a combined transaction. They keep it short, because it locks its keys.
 const OPERATIONS_MAX: usize = 4096;
 const PAYLOAD_MAX_BYTES: usize = 1024 * 1024;
-/// More reads than this, before the first write or after the last one, cost less in a frame of their own.
-const OUTER_READS_MAX: usize = 4;
+/// More reads than this before the first write cost less in a round trip of their own.
+const LEADING_READS_MAX: usize = 2;
 
 /// Returns how many of the first commands fit into one transaction. Each comes with the size of its payload.
 pub(crate) fn count_fitting<'c>(commands: impl Iterator<Item = (&'c Command, usize)>) -> usize {
@@ -26,8 +26,8 @@ pub(crate) fn count_fitting<'c>(commands: impl Iterator<Item = (&'c Command, usi
     commands.take_while(fits).count()
 }
 
-/// Returns how many of the first commands make one transaction in a one-slot namespace, or 0. It has all the
-/// writes, because any others would need a second log entry. Reads join it only with `may_log_reads`.
+/// Returns how many of the first commands make one transaction in a one-slot namespace, or 0. It ends with
+/// the last write, because any other would need a second log entry. Reads join it only with `may_log_reads`.
 pub(crate) fn count_in_one_slot<'c>(
     commands: impl Iterator<Item = (&'c Command, usize)> + Clone,
     may_log_reads: bool,
@@ -47,12 +47,8 @@ pub(crate) fn count_in_one_slot<'c>(
     if frees.next() == Some(true) && !frees.all(|only_frees| only_frees) {
         return 0;
     }
-    let is_cheap = if may_log_reads { first <= OUTER_READS_MAX } else { writes().count() == last + 1 };
-    let fitting = if is_cheap { count_fitting(commands.clone()) } else { 0 };
-    let takes_last_reads =
-        may_log_reads && fitting == commands.count() && fitting <= last + 1 + OUTER_READS_MAX;
-    let count = if takes_last_reads { fitting } else { last + 1 };
-    if (2..=fitting).contains(&count) { count } else { 0 }
+    let is_cheap = if may_log_reads { first <= LEADING_READS_MAX } else { writes().count() == last + 1 };
+    if last > 0 && is_cheap && count_fitting(commands.take(last + 1)) > last { last + 1 } else { 0 }
 }
 
 /// Returns whether the command means the same in a transaction across slots, and needs no evaluation there.
@@ -118,7 +114,7 @@ pub(crate) fn from_run(command: &Command, reply: Reply) -> Reply {
 
 /// Divides the reply to a [`transaction`] among its commands. Returns `None` if the transaction has had no
 /// effect, because it has met a limit that the commands may not meet one by one.
-pub(crate) fn replies(commands: &[&Command], reply: Reply) -> Option<Vec<Reply>> {
+pub(crate) fn replies(commands: &[&Command], reply: Reply) -> Option<impl Iterator<Item = Reply>> {
     let Reply::Value(Value::Array(answers)) = reply else { return None };
     if answers.contains(&Value::Fault(Fault::AnswerTooLarge))
         && commands.iter().all(|command| matches!(command, Command::Read(_)))
@@ -126,7 +122,7 @@ pub(crate) fn replies(commands: &[&Command], reply: Reply) -> Option<Vec<Reply>>
         return None;
     }
     let mut answers = answers.into_iter();
-    let reply = |command: &&Command| {
+    let reply = move |command: &&Command| {
         if let Some(Operations { watched: Some(_), all, .. }) = command.operations() {
             return Reply::Value(Value::Array(answers.by_ref().take(all.len()).collect()));
         }
@@ -137,5 +133,5 @@ pub(crate) fn replies(commands: &[&Command], reply: Reply) -> Option<Vec<Reply>>
             (_, answer) => Reply::Value(answer),
         }
     };
-    Some(commands.iter().map(reply).collect())
+    Some(commands.iter().map(reply))
 }

@@ -73,6 +73,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     pub has_seen_large_values: bool,
     /// Whether the connection's reads return values that are cheap to log.
     pub expects_small_values: bool,
+    /// Whether further input has arrived after the request that is offered.
+    pub has_more_input: bool,
     /// The commands that depend on each other must be executed as separate batches.
     must_divide: bool,
 }
@@ -141,6 +143,7 @@ impl<P: Protocol> PipelineBatch<P> {
             is_sequence: false,
             has_seen_large_values: false,
             expects_small_values: false,
+            has_more_input: false,
             must_divide: false,
         }
     }

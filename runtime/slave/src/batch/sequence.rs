@@ -38,10 +38,11 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     /// Returns whether the batch's reads are cheaper in one transaction with this write than on their own.
+    /// A write that ends its pipeline is cheaper without a transaction.
     fn may_log_reads_with(&self, write: &Command) -> bool {
         let commands =
             self.calls.iter().map(|call| (&call.command, 0)).chain([(write, payload_bytes(write))]);
-        self.expects_small_values && combined::count_in_one_slot(commands, true) > 0
+        self.expects_small_values && self.has_more_input && combined::count_in_one_slot(commands, true) > 0
     }
 
     /// Returns the positions of all commands as one sequence, or as one for each tablet if only the commands

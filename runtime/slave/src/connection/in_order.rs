@@ -8,7 +8,8 @@
 //! | the reads after it | one frame of reads | a read-only transaction |
 //!
 //! In a one-slot namespace, the writes and the reads of small values among them are one transaction instead
-//! of a run, unless a command cannot be part of one.
+//! of a run, unless a command cannot be part of one. If the writes are one request, the reads after them
+//! share its round trip (see [`Router::execute_then_read`](dkc_router::Router::execute_then_read)).
 //!
 //! *Invariant (O2):* successful commands take effect in the order in which the client sent them. A command
 //! that ends in `UNKNOWN` may still take effect after later commands.
@@ -61,8 +62,9 @@ impl<P: Protocol> Execution<'_, '_, P> {
                     if uncombined == 0
                         && let count @ 1.. = self.count_in_one_slot(&rest) =>
                 {
-                    Box::pin(self.as_transaction(&rest[..count])).await
+                    Box::pin(self.as_transaction(&rest[..count], &rest[count..])).await
                 }
+                Some(0) if rest.len() > 1 => Ok(Box::pin(self.lone_write(rest[0], &rest[1..])).await),
                 Some(last) => self.next_writes(&rest[..=last], uncombined == 0).await,
                 None => self.next_reads(&rest, uncombined == 0).await,
             };
@@ -97,7 +99,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
             let rounds = |place: &usize| if spans_slots(self.command(*place)) { 2 } else { 1 };
             let separate: usize = self.stretches(fitting).iter().map(|stretch| rounds(&stretch[0])).sum();
             if separate > ROUNDS_OF_A_TRANSACTION {
-                return Box::pin(self.as_transaction(fitting)).await;
+                return Box::pin(self.as_transaction(fitting, &[])).await;
             }
         }
         let outcomes = self.run(stretches[0], combined::for_run).await.into_iter().zip(stretches[0]);
@@ -119,22 +121,48 @@ impl<P: Protocol> Execution<'_, '_, P> {
         }
         match count_fitting() {
             0 | 1 => Ok(vec![self.read(self.calls[positions[0]].clone(), 1).await]),
-            count => Box::pin(self.as_transaction(&positions[..count])).await,
+            count => Box::pin(self.as_transaction(&positions[..count], &[])).await,
         }
     }
 
     /// Sends the reads in one frame, and returns their outcomes in order. The result ends before the first
     /// read that got no answer. The caller must execute that read and the later ones again.
     async fn try_one_frame(&self, positions: &[usize]) -> Vec<Outcome> {
-        if self.connection.window.recent_bytes() > REPLY_BOUNDED_MAX_BYTES {
-            return Vec::new();
-        }
-        let calls = positions.iter().map(|place| self.calls[*place].clone()).collect();
         let router = &self.connection.service.router;
-        let Some(attempt) = router.try_reads_in_order(calls, self.admit.clone()) else { return Vec::new() };
-        let mut outcomes = attempt.await;
-        let has_answer = |outcome: &&Outcome| matches!(outcome, Ok(_) | Err(RouteError::NoRoom { .. }));
-        outcomes.truncate(outcomes.iter().take_while(has_answer).count());
+        match router.try_reads_in_order(self.reads_for_frame(positions), self.admit.clone()) {
+            Some(attempt) => attempt.await,
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the reads at these positions, or none if their values are probably too large for a frame.
+    fn reads_for_frame(&self, positions: &[usize]) -> impl ExactSizeIterator<Item = &Call> + Clone {
+        let are_large = self.connection.window.recent_bytes() > REPLY_BOUNDED_MAX_BYTES;
+        positions[..if are_large { 0 } else { positions.len() }].iter().map(|place| &self.calls[*place])
+    }
+
+    /// Executes the write that stands for the commands at `positions`, and some of the reads after them.
+    async fn write_then_read(
+        &self,
+        write: Call,
+        positions: &[usize],
+        reads: &[usize],
+    ) -> (Outcome, Vec<Outcome>) {
+        let router = &self.connection.service.router;
+        self.note_writes(positions);
+        let outcomes = router.execute_then_read(write, self.reads_for_frame(reads), self.admit.clone()).await;
+        self.note_writes(positions);
+        outcomes
+    }
+
+    /// Executes a write, and some of the reads after it.
+    async fn lone_write(&self, place: usize, reads: &[usize]) -> Vec<Outcome> {
+        let (mut outcome, mut outcomes) =
+            self.write_then_read(Call::from(self.command(place).clone()), &[place], reads).await;
+        if let Err(RouteError::Refused(_)) = outcome {
+            outcome = Box::pin(self.outcome_after_refusal(place, outcome)).await;
+        }
+        outcomes.insert(0, outcome);
         outcomes
     }
 
@@ -151,18 +179,14 @@ impl<P: Protocol> Execution<'_, '_, P> {
         connection.service.router.execute_admitted(vec![call], Some(admit)).await.remove(0)
     }
 
-    async fn as_transaction(&self, positions: &[usize]) -> Result<Vec<Outcome>, Setback> {
+    /// Executes the commands at `positions` as one transaction. If it writes, some of `reads` may follow it.
+    async fn as_transaction(&self, positions: &[usize], reads: &[usize]) -> Result<Vec<Outcome>, Setback> {
         let commands = Vec::from_iter(positions.iter().map(|place| self.command(*place)));
         let reply_is_bounded = positions.iter().all(|place| self.calls[*place].reply_is_bounded);
         let call = Call { reply_is_bounded, ..Call::from(combined::transaction(&commands)) };
-        let outcome = if let Command::Read(_) = call.command {
-            self.read(call, commands.len()).await
-        } else {
-            self.note_writes(positions);
-            let mut outcomes =
-                self.connection.service.router.execute_admitted(vec![call], self.admit()).await;
-            self.note_writes(positions);
-            outcomes.remove(0)
+        let (outcome, of_reads) = match call.command {
+            Command::Read(_) => (self.read(call, commands.len()).await, Vec::new()),
+            Command::Write(_) => self.write_then_read(call, positions, reads).await,
         };
         let is_writing_one_slot = commands[0].namespace().tag_hash().is_some()
             && commands.iter().all(|command| matches!(command, Command::Write(_)));
@@ -179,7 +203,8 @@ impl<P: Protocol> Execution<'_, '_, P> {
         };
         match outcome {
             Ok(reply) => {
-                Ok(combined::replies(&commands, reply).ok_or(Setback::Refused)?.into_iter().map(Ok).collect())
+                let replies = combined::replies(&commands, reply).ok_or(Setback::Refused)?;
+                Ok(replies.map(Ok).chain(of_reads).collect())
             }
             Err(RouteError::Refused(_)) => Err(Setback::Refused),
             // In one slot, the first write would wait for the same tablet again, and fail with all the

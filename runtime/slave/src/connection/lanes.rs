@@ -107,7 +107,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
 
     /// Returns the final outcome of a run's refused command, after repeating a read or running a write's
     /// fallback.
-    async fn outcome_after_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
+    pub async fn outcome_after_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
         if let read @ Command::Read(_) = &self.calls[place].command {
             // A read in a run goes through the log, so it can be refused for a reason that applies only to
             // writes. No later write of the run has started, so it is safe to repeat it as an ordinary read.

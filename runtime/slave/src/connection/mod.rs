@@ -305,6 +305,7 @@ impl<P: Protocol> Connection<'_, P> {
             // that depend on each other must then be in separate batches.
             let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.copies_writes());
             let name = self.protocol.name_of(&request.answer);
+            batch.has_more_input = !self.input.is_empty();
             self.held = batch.offer(request, name, (!is_mirrored).then_some(&self.service.router));
             if self.held.is_some() {
                 return Next::Continue;
