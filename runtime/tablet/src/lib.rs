@@ -570,6 +570,11 @@ impl Tablet {
         self.standby.as_ref().map_or(Mode::Primary, |state| state.settings.mode)
     }
 
+    /// Returns whether a retry of this write would only get the outcome of its first attempt.
+    pub fn has_applied(&self, session: u64, sequence: u64) -> bool {
+        self.sessions.has_outcome(session, sequence)
+    }
+
     /// Returns the unfinished transactions across slots. [`Tablet::read`] ignores their locks.
     #[inline]
     pub fn transactions(&self) -> &Transactions {

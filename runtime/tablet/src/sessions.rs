@@ -160,6 +160,11 @@ impl Sessions {
         self.by_id.contains_key(&id)
     }
 
+    /// Whether the session has the outcome of the write with this number.
+    pub fn has_outcome(&self, id: u64, sequence: u64) -> bool {
+        self.by_id.get(&id).is_some_and(|session| session.find(sequence).is_some())
+    }
+
     /// Whether the item is no retry, and its session exists but has no record of it.
     pub fn is_first_attempt(&self, item: &Item) -> bool {
         let is_new = |session: &Session| {

@@ -41,6 +41,7 @@ mod pipelines;
 #[cfg(not(feature = "simulation"))]
 mod planned_merges;
 #[cfg(not(feature = "simulation"))]
+mod quota_retries;
 mod redis_client;
 mod refusals;
 mod reload;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use dkc_cluster::wire::Answer;
+use dkc_cluster::wire::{Answer, WriteId};
 use dkc_kv::Write;
 use dkc_kv::quota::DISKS_FULL;
 use dkc_services::space::Verdict;
@@ -27,7 +27,21 @@ impl Group {
 
     /// Returns the answer for a write that lacks space, or `None` if the write may proceed. Also records the
     /// use of its keys for LRU eviction.
-    pub fn lacks_space(&self, write: &Write) -> Option<Answer> {
+    ///
+    /// A `retry` needs no space if its first attempt was applied.
+    pub fn lacks_space(&self, write: &Write, retry: Option<WriteId>) -> Option<Answer> {
+        let refusal = self.judge_space(write)?;
+        let Some(WriteId { session, sequence }) = retry else { return Some(refusal) };
+        // A new leader must have applied the earlier terms before it reads the session.
+        let refusal = self.refusal_from_state(refusal);
+        match self.machine.has_applied(session, sequence) {
+            Some(true) => None,
+            Some(false) => Some(refusal),
+            None => Some(Answer::Busy),
+        }
+    }
+
+    fn judge_space(&self, write: &Write) -> Option<Answer> {
         let quotas = &self.tuning.quotas;
         quotas.note_write(write, || self.clock.now_ms());
         // The client of a transaction that deletes keys gets its reply before the space is free. Read the

@@ -8,6 +8,11 @@ use dkc_tablet::evaluation::UnloggedResult;
 use super::Machine;
 
 impl Machine {
+    /// See [`Tablet::has_applied`](dkc_tablet::Tablet::has_applied). Returns `None` if the call would wait.
+    pub(crate) fn has_applied(&self, session: u64, sequence: u64) -> Option<bool> {
+        Some(self.state.try_read()?.tablet()?.has_applied(session, sequence))
+    }
+
     /// Returns the result of a batch that has no effect. Returns `None` if the batch has an effect, or if the
     /// trial would wait or has failed. The batch's entry then meets the same failure and reports it.
     pub(crate) fn result_without_effect(&self, batch: &Batch) -> Option<UnloggedResult> {

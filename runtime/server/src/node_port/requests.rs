@@ -63,6 +63,10 @@ fn accepts_no_entry(connection: &Connection) -> bool {
     connection.alpn == Alpn::Slave
 }
 
+fn retry_of(request: &Request) -> Option<WriteId> {
+    request.is_retry.then(|| request.write_id())
+}
+
 /// Returns the deadline of a request, which is the sender's `timeout_ms` from now, but at most `TIMEOUT_MAX`.
 pub(super) fn request_deadline(timeout_ms: u32) -> Instant {
     Instant::now() + Duration::from_millis(u64::from(timeout_ms)).min(TIMEOUT_MAX)
@@ -198,13 +202,14 @@ impl Requests {
         let ring = self.ring.map();
         let (mut target, mut items) = (None, Vec::with_capacity(writes.len()));
         for (sequence, write) in writes {
-            let command = Command::Write(write);
+            let (command, retry) = (Command::Write(write), is_retry.then_some(WriteId { session, sequence }));
             let checked = self
                 .access(connection, frame.group)
                 .check(&command)
                 .and_then(|()| self.check_in_run(ring.as_deref(), frame.group, epoch, &command, &mut target));
             let Command::Write(write) = command else { unreachable!("it came from a write") };
-            match checked {
+            let shortage = || target.as_ref().and_then(|(_, group)| self.lacks_space(group, &write, retry));
+            match checked.and_then(|()| shortage().map_or(Ok(()), Err)) {
                 Ok(()) => {
                     let forgets = is_retry && !items.is_empty() && Mutant::RunRepeated.is_active();
                     let session = if forgets { 0 } else { session };
@@ -242,10 +247,7 @@ impl Requests {
                     Some((self.find_place(ring, id, epoch, commands)?, self.check(id, epoch, commands)?))
             }
         }
-        match (target, command) {
-            (Some((_, group)), Command::Write(write)) => self.lacks_space(group, write).map_or(Ok(()), Err),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Checks a read that any replica may answer, and returns it with its group and the staleness that the
@@ -313,6 +315,7 @@ impl Requests {
         if spans_slots(&request.command) {
             return self.coordinate(group, request, until, respond);
         }
+        let retry = retry_of(&request);
         match request.command {
             Command::Read(read) => {
                 self.count_reads(1);
@@ -329,7 +332,7 @@ impl Requests {
                 respond.send(Answer::Reply(UNDECIDED));
             }
             Command::Write(write) => {
-                if let Some(answer) = self.lacks_space(&group, &write) {
+                if let Some(answer) = self.lacks_space(&group, &write, retry) {
                     return respond.send(answer);
                 }
                 self.count_write(&write);
@@ -358,7 +361,7 @@ impl Requests {
             // Each other tablet checks the space for its own part. `MOVE` adds nothing to its source.
             let may_add = write.step().is_none()
                 || request.command.operations().is_some_and(Operations::flushes_across_tablets);
-            if let Some(answer) = self.lacks_space(&group, write).filter(|_| may_add) {
+            if let Some(answer) = self.lacks_space(&group, write, retry_of(&request)).filter(|_| may_add) {
                 return respond.send(answer);
             }
             self.count_write(write);
@@ -366,11 +369,11 @@ impl Requests {
         self.coordinator.begin(group, request, until, respond);
     }
 
-    fn lacks_space(&self, group: &Group, write: &Write) -> Option<Answer> {
+    fn lacks_space(&self, group: &Group, write: &Write, retry: Option<WriteId>) -> Option<Answer> {
         if self.disk.is_short() {
             return Some(group.disks_are_full().unwrap_or(Answer::Busy));
         }
-        group.lacks_space(write)
+        group.lacks_space(write, retry)
     }
 
     /// Returns the group that should execute these commands, or the reply that redirects or refuses them.
