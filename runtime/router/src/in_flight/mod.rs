@@ -329,7 +329,8 @@ impl InFlightCommand {
                 if let count @ 1.. = self.sendable_later_commands(&client, view, route.place.tablet) {
                     return self.submit_run(&client, group, until, count);
                 }
-                if let Some(reads) = reads.filter(|_| self.session.is_some()) {
+                // The reads have the name of the namespace from before any renaming.
+                if let Some(reads) = reads.filter(|_| self.session.is_some() && !self.is_renamed) {
                     reads.submit(&self.shared, view, route, (leader, &client), Some(self.request.write_id()));
                 }
                 let encode = |held: &Self, out: &mut _| client.script_sources().encode(&held.request, out);
