@@ -779,7 +779,8 @@ impl Machine {
         }
         let starts = Batch::starts(proposal);
         let used = if tablet.capability() == Capability::NEWEST {
-            Capability::NEWEST
+            // The store has already recorded everything.
+            Capability::Basic
         } else {
             let used = batch.items.iter().map(|item| item.write.capability());
             used.chain(starts.map(Layout::capability)).max().unwrap_or_default()
