@@ -12,7 +12,8 @@
 //! is unreachable, so that an unused database cannot disturb it. The hub then resumes at its position, and
 //! closes the guest if the leader no longer has all messages since. A guest that subscribes meanwhile gets
 //! its confirmation before the leader knows of it. The hub closes such a *late* guest, unless the leader then
-//! says that the database has had no message since the guest asked.
+//! says that the database has had no message since the guest asked. It does the same for guests whose topics
+//! it has omitted to save memory (`overflow.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -147,11 +148,12 @@ async fn listen(router: &Router, namespace: &Namespace, listen: Listen) -> Resul
     }
 }
 
-/// Returns for how long the namespace has certainly had no message.
-async fn quiet_time(router: &Router, namespace: &Namespace) -> Duration {
+/// Returns for how long the namespace has certainly had no message, or `None` if no leader answers.
+async fn quiet_time(router: &Router, namespace: &Namespace) -> Option<Duration> {
     match inquire(router, namespace, LeaderQueryKind::QuietTime).await {
-        Ok(Value::Integer(ms)) => Duration::from_millis(ms.try_into().unwrap_or(0)),
-        _ => Duration::ZERO,
+        Ok(Value::Integer(ms)) => Some(Duration::from_millis(ms.try_into().unwrap_or(0))),
+        Err(RouteError::Unreachable { .. }) => None,
+        _ => Some(Duration::ZERO),
     }
 }
 
@@ -217,8 +219,8 @@ async fn run(
                 hub.deliver(now, reached, messages);
                 if hub.has_late_guests || !hub.overflow.is_empty() {
                     let (asked_at, quiet_time) = (Instant::now(), quiet_time(&router, &namespace).await);
-                    hub.close_late_guests(quiet_time);
-                    hub.overflow.check(asked_at, quiet_time);
+                    hub.close_late_guests(quiet_time.unwrap_or_default());
+                    quiet_time.into_iter().for_each(|time| hub.overflow.check(asked_at, time));
                 }
             }
             Ok(Delivery::UnknownBase) => hub.known = 0,
@@ -310,7 +312,7 @@ impl Hub {
                 && (is_full || self.guest_bytes + bytes > GUEST_TOPICS_MAX_BYTES)
                 && self.overflow.try_add(&change.inbox, change.asked_at)
             {
-                return change.answer(Ok(()));
+                return self.pending.push(change);
             }
             if is_full {
                 // A guest may have stopped waiting for the error.
@@ -347,6 +349,7 @@ impl Hub {
 
     /// Drops all positions, because the tablet of the twin numbers its messages differently.
     fn continue_in_twin(&mut self) {
+        self.overflow.close();
         (self.known, self.reached) = (0, self.reached.map(|_| SINCE_SWITCH));
         let members = self.topics.values_mut().flat_map(HashMap::values_mut);
         members.filter(|member| member.since != u64::MAX).for_each(|member| member.since = 0);
@@ -465,6 +468,7 @@ impl Hub {
     fn fail(&mut self, namespace: &Namespace, error: RouteError) {
         let Hub { listener, generation, has_late_guests, .. } = *self;
         let (failures, mut has_closed) = (self.failures.saturating_add(1), false);
+        self.overflow.forget_closed();
         let overflow = std::mem::take(&mut self.overflow);
         let lost = std::mem::replace(
             self,

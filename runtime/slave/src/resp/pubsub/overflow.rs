@@ -46,15 +46,31 @@ impl Overflow {
         self.is_database_used.store(true, Ordering::Relaxed);
     }
 
-    /// Takes the leader's answer, to a query sent at `asked_at`, that the database was quiet for so long.
+    /// Disconnects the guests unless the database has been quiet since the last check. `quiet_time` is the
+    /// leader's answer to a query that was sent at `asked_at`.
     pub fn check(&mut self, asked_at: Instant, quiet_time: Duration) {
         if self.checked_until.is_some_and(|until| until.elapsed() >= quiet_time) {
-            tracing::warn!(count = self.guests.len(), "subscribers closed: another database has messages");
             self.note_message();
-            self.guests.values().for_each(|inbox| inbox.close());
+            self.close();
         }
+        self.checked_until = Some(asked_at);
+        self.forget_closed();
+    }
+
+    pub fn close(&mut self) {
+        if !self.is_empty() {
+            tracing::warn!(
+                count = self.guests.len(),
+                "subscribers closed: another database may have messages"
+            );
+        }
+        self.guests.values().for_each(|inbox| inbox.close());
+        self.forget_closed();
+    }
+
+    pub fn forget_closed(&mut self) {
         self.guests.retain(|_, inbox| !inbox.is_closed());
-        self.checked_until = (!self.is_empty()).then_some(asked_at);
+        self.checked_until = self.checked_until.filter(|_| !self.is_empty());
     }
 }
 
