@@ -167,7 +167,7 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         findings.insert(last.map_or(findings.len(), |last| last + 1), finding);
     }
     let clusters = clusters_to_check(&inventory, &hosts, &args);
-    let now_s = chrono::Utc::now().timestamp();
+    let now_s = jiff::Timestamp::now().as_second();
     findings.extend(clusters.iter().flat_map(|name| check::joined(&inventory, &observed, name, now_s)));
     findings.extend(clusters.iter().filter_map(|name| check::value_limit(&inventory, name)));
     for name in &clusters {

@@ -118,7 +118,7 @@ fn show_authority(session: &Session, cluster_args: &OptionalCluster) -> Result<(
 async fn show(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(), CommandError> {
     let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "tls").await?;
     let authority = authority::certificate(&session.store.authority_dir(), &cluster)?;
-    let now_s = chrono::Utc::now().timestamp();
+    let now_s = jiff::Timestamp::now().as_second();
     let rows = certificates::rows(&inventory, &observed, &cluster, authority.as_ref(), now_s);
     let mut listing =
         Listing::new(&["holder", "role", "from", "until", "days left", "issuer", "fingerprint", "notice"]);
@@ -131,8 +131,9 @@ async fn show(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(
 
 fn add_row(listing: &mut Listing, row: &CertificateRow) {
     let day = |at_s: Option<i64>| {
-        let at = at_s.and_then(|at_s| chrono::DateTime::from_timestamp(at_s, 0));
-        at.map(|at| at.date_naive().to_string()).unwrap_or_default()
+        let at = at_s
+            .and_then(|at_s| dkc_inventory::calendar::utc(u64::try_from(at_s).ok()?.saturating_mul(1000)));
+        at.map(|at| at.date().to_string()).unwrap_or_default()
     };
     let fingerprint: String = row.fingerprint.iter().flat_map(|hex| hex.chars().take(16)).collect();
     listing

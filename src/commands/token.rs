@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use chrono::Utc;
 use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_base::ordering::Order;
 use dkc_cluster::certificate::abbreviated;
@@ -34,6 +33,7 @@ use crate::ui::{Format, Listing};
 use crate::words::arguments::{OptionalCluster, parse_duration};
 use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::words::syntax::{Mark, Syntax};
+use dkc_platform::clock::now_ms;
 
 /// Let machines become slaves without SSH
 ///
@@ -108,8 +108,6 @@ pub enum Role {
     /// A process beside applications
     Slave,
 }
-
-const DAY_S: u64 = 24 * 3600;
 
 fn parse_ttl(word: &str) -> Result<Duration, String> {
     let ttl = parse_duration(word)?;
@@ -186,11 +184,7 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     };
     let request = IssueTokenRequest {
         operation: operation::begin(session),
-        ttl: match ttl.as_secs() / DAY_S {
-            // humantime's months and years are not whole days.
-            days @ 30.. => format!("{days} days"),
-            _ => humantime::format_duration(ttl).to_string(),
-        },
+        ttl: dkc_base::units::format_time(ttl),
         cluster,
         token: new.clone(),
     };
@@ -306,10 +300,6 @@ async fn list(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(
     }
     session.show(Format::Table, &listing);
     Ok(())
-}
-
-fn now_ms() -> u64 {
-    u64::try_from(Utc::now().timestamp_millis()).unwrap_or(0)
 }
 
 /// Returns why the token is no longer valid, or `None` while it is. The expiry time is also checked here,

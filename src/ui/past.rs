@@ -39,7 +39,7 @@ fn format_count(count: u64) -> String {
 
 fn format_clock_time(at_s: u64) -> String {
     let at = calendar::utc(at_s.saturating_mul(1000));
-    at.map(|at| at.format("%m-%d %H:%M:%S").to_string()).unwrap_or_default()
+    at.map(|at| at.strftime("%m-%d %H:%M:%S").to_string()).unwrap_or_default()
 }
 
 fn level_symbol(signs: &[char], value: u64, most: u64) -> char {

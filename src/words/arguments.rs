@@ -319,7 +319,6 @@ mod tests {
         assert!(refusal.contains("5m)") && refusal.contains("5months"), "{refusal}");
     }
 
-    /// Flags of earlier releases were parsed by `humantime`.
     #[test]
     fn every_time_that_humantime_accepts_keeps_its_meaning() {
         let units = "nanos nsec ns usec us µs millis msec ms seconds second secs sec s minutes minute min mins m \

@@ -1,16 +1,15 @@
-//! Parses a moment in the past as people type it. It uses chrono, which reads the system's time zone safely
-//! in a program with threads.
+//! Parses a moment in the past as people type it.
 
 mod zone;
 
 use std::time::Duration;
 
-use chrono::{
-    DateTime, Datelike, Days, Local, LocalResult, Month, NaiveDate, NaiveDateTime, NaiveTime, Offset,
-    TimeZone, Weekday,
-};
 use dkc_base::text::join;
 use dkc_inventory::calendar::{self, RFC3339_MAX_MS};
+use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use jiff::{Timestamp, ZonedDateTime};
 
 const FORMS: &str = "expected a time such as '10 minutes ago', 14:30, 'yesterday 2:30pm', '2026-12-24 14:30:05', \
                      2026-12-24T13:30:05Z or latest";
@@ -30,7 +29,8 @@ pub enum Moment {
 }
 
 pub fn parse(text: &str) -> Result<Moment, String> {
-    parse_at(text, &Local::now(), zone::unknown_in_environment().as_deref())
+    let unknown_zone = std::env::var("TZ").ok().filter(|_| TimeZone::try_system().is_err());
+    parse_at(text, &ZonedDateTime::now(), unknown_zone.as_deref())
 }
 
 /// Formats a moment in UTC with milliseconds. [`parse`] accepts the result.
@@ -40,25 +40,34 @@ pub fn text(ms: u64) -> String {
 
 /// Like [`text`], and adds the local time if it differs.
 pub fn text_with_local(ms: u64) -> String {
-    match Local.timestamp_millis_opt(ms as i64).single().filter(|local| local.offset().local_minus_utc() != 0)
-    {
-        Some(local) => format!("{} ({} local time)", text(ms), local.format("%Y-%m-%d %H:%M:%S")),
+    match zoned(ms as i64, TimeZone::system()).filter(|local| local.offset() != Offset::UTC) {
+        Some(local) => format!("{} ({} local time)", text(ms), local.strftime("%Y-%m-%d %H:%M:%S")),
         None => text(ms),
     }
 }
 
+fn zoned(ms: i64, zone: TimeZone) -> Option<ZonedDateTime> {
+    Some(Timestamp::from_millisecond(ms).ok()?.to_zoned_datetime(zone))
+}
+
+/// Formats an offset as in `+01:00`.
+fn offset_text(offset: Offset) -> String {
+    Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::fixed(offset)).strftime("%:z").to_string()
+}
+
+/// Parses the whole text with the first pattern of `strptime` that fits.
+fn parse_as(text: &str, patterns: &[&str]) -> Option<BrokenDownTime> {
+    patterns.iter().find_map(|pattern| BrokenDownTime::parse(pattern, text).ok())
+}
+
 /// `unknown_zone` is the value of `TZ` if it names no time zone. The zone of `now` is then only a guess.
-fn parse_at<Zone: TimeZone>(
-    text: &str,
-    now: &DateTime<Zone>,
-    unknown_zone: Option<&str>,
-) -> Result<Moment, String> {
+fn parse_at(text: &str, now: &ZonedDateTime, unknown_zone: Option<&str>) -> Result<Moment, String> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
     if matches!(text.as_str(), "latest" | "now") {
         return Ok(Moment::Latest);
     }
     let before_now = |span: Duration| {
-        now.timestamp_millis().saturating_sub(i64::try_from(span.as_millis()).unwrap_or(i64::MAX))
+        now.timestamp().as_millisecond().saturating_sub(i64::try_from(span.as_millis()).unwrap_or(i64::MAX))
     };
     let ms = if let Some(span) = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')) {
         before_now(read_duration(span).ok_or(FORMS)?)
@@ -91,35 +100,36 @@ fn unix_time_ms(text: &str) -> Option<i64> {
     digits.get(..SECONDS_DIGITS + 3).filter(|_| is_unix && is_number)?.parse().ok()
 }
 
-fn parse_calendar_time<Zone: TimeZone>(
-    text: &str,
-    now: &DateTime<Zone>,
-    unknown_zone: Option<&str>,
-) -> Result<i64, String> {
-    let text = &with_numeric_date(text, now.date_naive()).ok_or(FORMS)?;
+fn parse_calendar_time(text: &str, now: &ZonedDateTime, unknown_zone: Option<&str>) -> Result<i64, String> {
+    let text = &with_numeric_date(text, now.date()).ok_or(FORMS)?;
+    let with_offset = |text, offset| in_zone(text, &now.with_time_zone(TimeZone::fixed(offset)));
     if let Some(utc) = ["z", "utc", "gmt"].iter().find_map(|zone| text.strip_suffix(zone)) {
-        return in_zone(utc.trim(), &now.to_utc());
+        return with_offset(utc.trim(), Offset::UTC);
     }
     if let Some((rest, name)) = text.rsplit_once(' ')
         && let Some(offsets) = zone::offsets_named(name)
     {
         for offset in &offsets {
-            let ms = in_zone(rest, &now.with_timezone(offset))?;
+            let ms = with_offset(rest, *offset)?;
             // Of several zones with one abbreviation, only the local one can be meant.
-            let local = now.timezone().timestamp_millis_opt(ms).single();
-            if offsets.len() == 1 || local.is_some_and(|local| local.offset().fix() == *offset) {
+            let local = zoned(ms, now.time_zone().clone());
+            if offsets.len() == 1 || local.is_some_and(|local| local.offset() == *offset) {
                 return Ok(ms);
             }
         }
-        return Err(format!("{} is ambiguous; write {}", name.to_uppercase(), join(offsets, " or ")));
+        return Err(format!(
+            "{} is ambiguous; write {}",
+            name.to_uppercase(),
+            join(offsets.into_iter().map(offset_text), " or ")
+        ));
     }
     // A sign after the first colon starts an offset. Those before it belong to the date.
     match (text.rfind(['+', '-']).filter(|sign| text[..*sign].contains(':')), unknown_zone) {
         (Some(sign), _) => {
             let (rest, offset) = text.split_at(sign);
             let offset = Some(offset).filter(|item| item.len() > 2).ok_or(FORMS)?;
-            let offset: chrono::FixedOffset = format!("{offset:0<5}").parse().map_err(|_| FORMS)?;
-            in_zone(rest.trim(), &now.with_timezone(&offset))
+            let offset = parse_as(&format!("{offset:0<5}"), &["%z", "%:z"]).and_then(|it| it.offset());
+            with_offset(rest.trim(), offset.ok_or(FORMS)?)
         }
         (None, Some(name)) => Err(format!(
             "TZ={name} is not a time zone that this machine knows; correct TZ, or add an offset such as +01:00"
@@ -130,17 +140,18 @@ fn parse_calendar_time<Zone: TimeZone>(
 
 /// Rewrites the forms that `date`, journalctl and Redis's log print, such as `thu dec 24 14:30:05 utc 2026`,
 /// so that they begin with `2026-12-24`. A date without a year is the last such day up to `today`.
-fn with_numeric_date(text: &str, today: NaiveDate) -> Option<String> {
+fn with_numeric_date(text: &str, today: Date) -> Option<String> {
     let mut words: Vec<&str> = text.split(' ').map(|word| word.trim_end_matches(',')).collect();
     let is_of_redis = REDIS_ROLES.iter().any(|role| words[0].ends_with(role));
-    let weekday = words[0].parse::<Weekday>().ok();
+    let weekday = parse_as(words[0], &["%a", "%A"]).and_then(|it| it.weekday());
     if is_of_redis || weekday.is_some() {
         words.remove(0);
     }
-    let month = words.iter().enumerate().find_map(|(at, word)| Some((at, word.parse::<Month>().ok()?)));
+    let month =
+        words.iter().enumerate().find_map(|(at, word)| Some((at, parse_as(word, &["%b", "%B"])?.month()?)));
     let Some((at, month)) = month else {
         // A weekday without a date would otherwise mean today.
-        let has_date = || words.first().is_some_and(|word| word.parse::<NaiveDate>().is_ok());
+        let has_date = || words.first().is_some_and(|word| parse_as(word, &["%Y-%m-%d"]).is_some());
         return (weekday.is_none() || has_date()).then(|| words.join(" "));
     };
     words.remove(at);
@@ -148,60 +159,63 @@ fn with_numeric_date(text: &str, today: NaiveDate) -> Option<String> {
         let is_match =
             |word: &&str| digits.contains(&word.len()) && word.bytes().all(|item| item.is_ascii_digit());
         let at = words.iter().position(is_match)?;
-        words.remove(at).parse::<u16>().ok()
+        words.remove(at).parse::<i16>().ok()
     };
     let (day, year) = (take_number(1..=2)?, take_number(4..=4));
-    let in_year = |year| NaiveDate::from_ymd_opt(year, month.number_from_month(), day.into());
+    let in_year = |year| Date::new(year, month, day as i8).ok();
     let date = match year {
-        Some(year) => in_year(year.into())?,
+        Some(year) => in_year(year)?,
         None => in_year(today.year()).filter(|date| *date <= today).or_else(|| in_year(today.year() - 1))?,
     };
     weekday.is_none_or(|weekday| weekday == date.weekday()).then(|| format!("{date} {}", words.join(" ")))
 }
 
-fn in_zone<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, String> {
-    let local = date_and_time(text, now.naive_local()).ok_or(FORMS)?;
-    match now.timezone().from_local_datetime(&local) {
-        LocalResult::Single(moment) => Ok(moment.timestamp_millis()),
-        LocalResult::Ambiguous(one, other) => Err(format!(
-            "the clocks were set back, so that time came twice; give {} or {}",
-            one.fixed_offset().to_rfc3339(),
-            other.fixed_offset().to_rfc3339()
-        )),
-        LocalResult::None => Err("the clocks skipped that time".into()),
+fn in_zone(text: &str, now: &ZonedDateTime) -> Result<i64, String> {
+    let local = date_and_time(text, now.datetime()).ok_or(FORMS)?;
+    match now.time_zone().to_ambiguous_timestamp(local).offset() {
+        AmbiguousOffset::Unambiguous { offset } => Ok(calendar::unix_ms(local, offset)),
+        AmbiguousOffset::Fold { before, after } => {
+            let [one, other] = [before, after].map(offset_text);
+            Err(format!(
+                "the clocks were set back, so that time came twice; give {local}{one} or {local}{other}"
+            ))
+        }
+        AmbiguousOffset::Gap { .. } => Err("the clocks skipped that time".into()),
     }
 }
 
 /// A time without a date is the last time that the clock showed it. A date without a time is its midnight.
-fn date_and_time(text: &str, now: NaiveDateTime) -> Option<NaiveDateTime> {
-    let yesterday = now.date().checked_sub_days(Days::new(1))?;
+fn date_and_time(text: &str, now: DateTime) -> Option<DateTime> {
+    let yesterday = now.date().yesterday().ok()?;
     let named = [("today", now.date()), ("yesterday", yesterday)];
     let named = named.iter().find_map(|(word, date)| Some((*date, text.strip_prefix(word)?)));
     let has_year = text.bytes().take(4).filter(u8::is_ascii_digit).count() == 4;
     let formats = ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d", "%Y%m%d"].iter().filter(|_| has_year);
-    let Some((date, rest)) = named
-        .or_else(|| formats.into_iter().find_map(|item| NaiveDate::parse_and_remainder(text, item).ok()))
-    else {
+    let with_rest = |format: &&str| {
+        let (parts, length) = BrokenDownTime::parse_prefix(format, text).ok()?;
+        Some((parts.to_date().ok()?, &text[length..]))
+    };
+    let Some((date, rest)) = named.or_else(|| formats.into_iter().find_map(with_rest)) else {
         let time = time_of_day(text)?;
-        return Some(if time <= now.time() { now.date() } else { yesterday }.and_time(time));
+        return Some(if time <= now.time() { now.date() } else { yesterday }.to_datetime(time));
     };
     let rest = rest.trim_start_matches([' ', ',', 't', '_']).trim_start_matches("at ");
     let time = match rest.len() {
-        0 => NaiveTime::MIN,
+        0 => Time::MIN,
         4 if rest.bytes().all(|byte| byte.is_ascii_digit()) => time_of_day(&format!("{rest}00"))?,
         _ => time_of_day(rest)?,
     };
-    Some(date.and_time(time))
+    Some(date.to_datetime(time))
 }
 
-fn time_of_day(text: &str) -> Option<NaiveTime> {
+fn time_of_day(text: &str) -> Option<Time> {
     let mut text = text.replace(' ', "").replace(',', ".");
     if text.ends_with('m') && !text.contains(':') && text.is_ascii() && text.len() > 2 {
         text.insert_str(text.len() - 2, ":00");
     }
     let formats = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%p", "%I:%M%p"].iter();
     let compact = ["%H%M%S%.f"].iter().filter(|_| text.len() >= 6);
-    formats.chain(compact).find_map(|format| NaiveTime::parse_from_str(&text, format).ok())
+    formats.chain(compact).find_map(|format| Time::strptime(format, &text).ok())
 }
 
 #[cfg(test)]
@@ -209,7 +223,7 @@ mod tests {
     use super::*;
 
     fn parse_to_text(typed: &str) -> Result<String, String> {
-        let now = DateTime::parse_from_rfc3339("2026-12-24T15:00:00+01:00").unwrap();
+        let now = "2026-12-24T15:00:00+01:00[+01:00]".parse().unwrap();
         Ok(match parse_at(typed, &now, None)? {
             Moment::At(ms) => text(ms),
             Moment::Latest => "latest".into(),
@@ -267,13 +281,23 @@ mod tests {
             parse_to_text("2026-12-24 07:30 CST"),
             Err("CST is ambiguous; write -06:00 or +08:00".into())
         );
-        let in_chicago = DateTime::parse_from_rfc3339("2026-12-24T08:00:00-06:00").unwrap();
+        let in_chicago = "2026-12-24T08:00:00-06:00[-06:00]".parse().unwrap();
         assert_eq!(parse_at("2026-12-24 07:30 CST", &in_chicago, None), Ok(Moment::At(1_798_119_000_000)));
     }
 
     #[test]
+    fn a_time_at_a_change_of_the_clocks_is_refused() {
+        let now = zoned(1_798_119_000_000, TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap()).unwrap();
+        let error = |typed| parse_at(typed, &now, None).unwrap_err();
+        assert!(
+            error("2026-10-25 02:30").ends_with("2026-10-25T02:30:00+02:00 or 2026-10-25T02:30:00+01:00")
+        );
+        assert_eq!(error("2026-03-29 02:30"), "the clocks skipped that time");
+    }
+
+    #[test]
     fn an_unknown_tz_refuses_only_local_times() {
-        let now = DateTime::parse_from_rfc3339("2026-12-24T15:00:00Z").unwrap();
+        let now = "2026-12-24T15:00:00Z[UTC]".parse().unwrap();
         let read = |typed| parse_at(typed, &now, Some("Europe/Berln"));
         assert!(read("14:30").unwrap_err().contains("TZ=Europe/Berln"));
         for typed in ["13:30 UTC", "14:30+01:00", "90 min ago", "@1798119000"] {

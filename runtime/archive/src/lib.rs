@@ -184,8 +184,8 @@ fn list_in(store: &dyn store::Store, is_remote: bool) -> Result<Vec<BackupEntry>
 
 /// Returns the time in a name that dkc has chosen, such as `c0-20261229T080000Z`.
 pub fn time_in_name(name: &str) -> Option<u64> {
-    let time = |part| chrono::NaiveDateTime::parse_from_str(part, "%Y%m%dT%H%M%SZ").ok();
-    name.rsplit('-').find_map(time)?.and_utc().timestamp_millis().try_into().ok()
+    let time = |part| jiff::civil::DateTime::strptime("%Y%m%dT%H%M%SZ", part).ok();
+    dkc_inventory::calendar::unix_ms(name.rsplit('-').find_map(time)?, jiff::tz::Offset::UTC).try_into().ok()
 }
 
 /// Returns whether the backup `unreadable` may depend on the backup `other`, as far as their names tell.

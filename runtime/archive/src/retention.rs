@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chrono::{DateTime, Datelike, Timelike, Utc};
 use dkc_base::ordering::{Gather, Order};
 use dkc_inventory::calendar;
 
@@ -120,23 +119,11 @@ type Period = fn(u64) -> String;
 
 fn periods(rules: &Rules) -> [(&'static str, usize, Period); 4] {
     [
-        ("hourly", rules.hourly, |ms| format!("{}T{:02}", day(ms), time_of(ms).hour())),
-        ("daily", rules.daily, day),
-        ("weekly", rules.weekly, |ms| {
-            let week = time_of(ms).iso_week();
-            format!("{}-W{:02}", week.year(), week.week())
-        }),
-        ("monthly", rules.monthly, |ms| day(ms)[..7].to_owned()),
+        ("hourly", rules.hourly, |ms| calendar::format(ms, "%Y-%m-%dT%H")),
+        ("daily", rules.daily, |ms| calendar::format(ms, "%Y-%m-%d")),
+        ("weekly", rules.weekly, |ms| calendar::format(ms, "%G-W%V")),
+        ("monthly", rules.monthly, |ms| calendar::format(ms, "%Y-%m")),
     ]
-}
-
-fn day(ms: u64) -> String {
-    time_of(ms).date_naive().to_string()
-}
-
-/// Converts Unix milliseconds to a date. A time that is out of range becomes the Unix epoch.
-fn time_of(ms: u64) -> DateTime<Utc> {
-    calendar::utc(ms).unwrap_or_default()
 }
 
 #[cfg(test)]

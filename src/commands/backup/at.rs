@@ -4,7 +4,6 @@
 mod choice;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_base::ordering::Gather;
@@ -164,7 +163,7 @@ fn warn_if_stale(session: &Session, runs: &[Run], chosen_ms: u64) {
     if let Some(later) = runs.last().filter(|run| run.window().is_none()) {
         session.ui.warn(&windows::describe_run_without_base(later));
     } else if age_ms > LAG_WARNING_MS {
-        let age = humantime::format_duration(Duration::from_secs(age_ms / 1000));
+        let age = crate::ui::numbers::duration(age_ms / 1000);
         session.ui.warn(&format!("that moment was {age} ago; no later changes are stored"));
     }
 }

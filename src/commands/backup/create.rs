@@ -4,7 +4,6 @@ pub(crate) mod retry;
 
 use std::path::PathBuf;
 
-use chrono::Utc;
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Order;
 use dkc_inventory::planning::{self, BackupRequest};
@@ -310,7 +309,7 @@ fn default_name_in(
 }
 
 pub fn default_name(cluster: &ClusterName) -> Result<String, CommandError> {
-    let now = Utc::now().format("%Y%m%dT%H%M%SZ");
+    let now = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
     archive::check_name(&format!("{cluster}-{now}"))
         .map_err(|reason| CommandError::usage(reason).next("add --backup NAME"))
 }

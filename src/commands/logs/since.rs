@@ -35,8 +35,9 @@ impl Since {
     /// A line without a time, such as a part of a backtrace, belongs to the line before it.
     pub fn admits(&mut self, line: &str) -> bool {
         let first = line.strip_prefix(JSON_TIME).unwrap_or(line).split([' ', '"']).next().unwrap_or_default();
-        self.start
-            .take_if(|start| calendar::parse(first).is_some_and(|time| SystemTime::from(time) >= *start));
+        self.start.take_if(|start| {
+            calendar::parse(first).is_some_and(|ms| UNIX_EPOCH + Duration::from_millis(ms) >= *start)
+        });
         self.start.is_none()
     }
 }

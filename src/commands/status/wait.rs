@@ -50,7 +50,7 @@ pub async fn run(
     let is_unhealthy =
         |result: &Result<(), CommandError>| result.as_ref().is_err_and(|error| error.is_silent);
     let mut health = report_once(session, &args).await;
-    let time = humantime::format_duration(limit);
+    let time = dkc_base::units::format_time(limit);
     if is_unhealthy(&health) && !is_quiet {
         session.ui.say(&format!("waiting up to {time} until all is healthy"));
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use chrono::Utc;
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest, PastEvent};
 use dkc_inventory::calendar;
@@ -22,7 +21,7 @@ pub async fn recall(
     since: Duration,
     steps: u64,
 ) -> ClusterHistory {
-    let now_s = Utc::now().timestamp().unsigned_abs();
+    let now_s = dkc_platform::clock::now_ms() / 1000;
     let mut past = ClusterHistory::new(name.to_string(), now_s, since.as_secs(), steps);
     match session.store.audit() {
         Ok(log) => {
@@ -65,6 +64,6 @@ fn cluster_event_from_audit(
     if is_other || touches_keys {
         return None;
     }
-    let at_s = calendar::parse(&entry.time)?.timestamp().unsigned_abs();
+    let at_s = calendar::parse(&entry.time)? / 1000;
     Some(PastEvent { at_s, what: format!("{}: {}: {}", entry.who, entry.command, entry.result) })
 }

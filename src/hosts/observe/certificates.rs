@@ -1,6 +1,5 @@
 //! Reads the certificates that nodes have, from PEM.
 
-use chrono::{DateTime, Utc};
 use dkc_base::ordering::Gather;
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::CertificateRole;
@@ -20,7 +19,7 @@ pub fn days_left(pem: &str) -> Option<i64> {
 
 /// Returns the whole days until a time that is given in seconds since the Unix epoch.
 pub fn days_until(end_s: i64) -> Option<i64> {
-    Some((DateTime::from_timestamp(end_s, 0)? - Utc::now()).num_days())
+    Some(end_s.checked_mul(1000)?.checked_sub(jiff::Timestamp::now().as_millisecond())? / 86_400_000)
 }
 
 /// Summarises a node's certificate chain: its leaf, and the server's issuer if one signed the leaf.

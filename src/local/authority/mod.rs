@@ -414,7 +414,7 @@ mod tests {
     fn an_issuer_never_outlives_its_authority() {
         let root = tempfile::tempdir().unwrap();
         let mut authority = Authority::make(root.path(), &"c0".parse().unwrap(), id(1), false).unwrap();
-        authority.until_s = chrono::Utc::now().timestamp() + 10 * 86_400 + 60;
+        authority.until_s = jiff::Timestamp::now().as_second() + 10 * 86_400 + 60;
         let issuer = authority.issue(&subject(true, &[])).unwrap().issuer_pem.unwrap();
         let certificate = &issuer[issuer.find("-----BEGIN CERTIFICATE").unwrap()..];
         assert_eq!(days_left(certificate), Some(10));

@@ -1,6 +1,5 @@
 //! Signs the leaf of a node and the issuer of a server.
 
-use chrono::Utc;
 use dkc_base::ids::{ClusterId, HostAddress, Namespace, NodeUuid};
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::{CertificateRole, ISSUER_DAYS, LEAF_DAYS, Validity};
@@ -106,6 +105,6 @@ impl Authority {
 
 /// Returns a validity period of `days` days from now, which ends at `until_s` at the latest.
 pub(super) fn validity(days: i64, until_s: i64) -> Validity {
-    let full_validity = Validity::days(Utc::now().timestamp(), days);
+    let full_validity = Validity::days(jiff::Timestamp::now().as_second(), days);
     Validity { until_s: full_validity.until_s.min(until_s), ..full_validity }
 }

@@ -3,7 +3,6 @@
 
 use std::path::{Path, PathBuf};
 
-use chrono::{SecondsFormat, Utc};
 use directories::ProjectDirs;
 use dkc_platform::names;
 pub(super) use dkc_platform::names::user_name;
@@ -40,5 +39,5 @@ pub fn holder() -> String {
 
 /// Returns the current UTC time in RFC 3339 format, to the second.
 pub fn now_text() -> String {
-    Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true)
+    dkc_inventory::calendar::to_the_second(dkc_platform::clock::now_ms())
 }

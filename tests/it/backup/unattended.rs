@@ -147,7 +147,7 @@ fn backups_and_alerts_continue_without_the_admin_host() {
         lab.run(&["kill", host]).ok();
     }
     lab.reset_admin();
-    let moment = chrono::DateTime::from_timestamp_millis(moment_ms).unwrap().to_rfc3339();
+    let moment = jiff::Timestamp::from_millisecond(moment_ms).unwrap();
     dkc(&lab, "register host h6 --accept-new").ok();
     dkc(&lab, &format!("restore -n c1 --at {moment} --of c0 --from s3://backups/c0 h6 --yes")).ok();
     for (key, value) in [("early", "kept"), ("order", "chosen")] {

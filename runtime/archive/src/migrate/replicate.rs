@@ -143,7 +143,7 @@ impl Replication {
             let clients = if migration.options.awaits_clients { ", once they have disconnected" } else { "" };
             shell.say(&format!(
                 "dkc is in step with the source. Stop the applications' writes now; the migration ends {} after the last one{clients}",
-                humantime::format_duration(idle)
+                dkc_base::units::format_time(idle)
             ));
         }
         let mut repairs = 0;

@@ -86,7 +86,7 @@ fn run(program: &str, arguments: &[String], limit: Duration) -> Result<Vec<u8>, 
         output.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()
     };
     let (Some(status), Some(output)) = (wait_or_kill(&mut child, limit), collect(stdout)) else {
-        return Err(format!("did not finish within {}", humantime::format_duration(limit)));
+        return Err(format!("did not finish within {}", dkc_base::units::format_time(limit)));
     };
     if output.len() as u64 > OUTPUT_MAX_BYTES {
         return Err(format!("printed more than {OUTPUT_MAX_BYTES} bytes"));
@@ -134,7 +134,7 @@ fn parse(output: &[u8], now: SystemTime) -> Result<(Credentials, SystemTime), St
     };
     let Some(expiration) = text("Expiration") else { return Ok((credentials, now + DEFAULT_TTL)) };
     let expires_at = calendar::parse(expiration)
-        .map(SystemTime::from)
+        .map(|ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms))
         .ok_or("printed an Expiration that is not a time such as 2030-01-31T12:00:00Z")?;
     if expires_at <= now {
         return Err(format!("printed keys that expired at {expiration}"));

@@ -59,10 +59,10 @@ fn fetch(url: &str) -> Result<(Credentials, SystemTime), String> {
     let role = roles.split_whitespace().next().ok_or("does not exist")?;
     // The parser's error may quote a secret.
     let keys: RoleKeys = serde_json::from_str(&get(role)?).map_err(|_| "has no valid keys")?;
-    let expires_at = calendar::parse(&keys.expiration).ok_or("has no valid expiry")?;
+    let expires_ms = calendar::parse(&keys.expiration).ok_or("has no valid expiry")?;
     Ok((
         Credentials::new_with_token(keys.access_key_id, keys.secret_access_key, keys.token),
-        expires_at.into(),
+        SystemTime::UNIX_EPOCH + Duration::from_millis(expires_ms),
     ))
 }
 

@@ -22,6 +22,11 @@ pub use size::{format_size, parse_size_rounding_down};
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Formats a time in its largest whole unit, such as `90m` or `7d`, so that it can be typed again.
+pub fn format_time(time: Duration) -> String {
+    if time.is_zero() { "0s".into() } else { time::spell(time.as_millis()) }
+}
+
 /// Parses a size into bytes. `KiB`, `MiB`, `GiB` and `TiB` are powers of 1024, and `kB`, `MB`, `GB` and `TB`
 /// are powers of 1000. Case does not matter, the `B` is optional, and a plain number counts bytes. `1.1GiB`
 /// is rounded down to a byte, but `1.5` is refused because its unit was probably forgotten.

@@ -1,7 +1,7 @@
 //! Parses and formats durations.
 //!
-//! *Invariant:* every spelling of the `humantime` crate, which earlier releases used for flags, keeps its
-//! meaning. A test in the shell's `arguments.rs` compares the two. The shell refuses one of them, `M`.
+//! *Invariant:* every spelling of the `humantime` crate has the same meaning here. A test in the shell's
+//! `arguments.rs` compares the two. The shell refuses one of them, `M`.
 
 use std::time::Duration;
 

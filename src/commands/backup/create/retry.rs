@@ -36,7 +36,7 @@ impl RetryArgs {
         }
         // The advice to resume is left out, because the retry replaces this attempt.
         session.report(&error.next(Advice::default()));
-        let pause = humantime::format_duration(self.retry_pause);
+        let pause = dkc_base::units::format_time(self.retry_pause);
         session.ui.warn(&format!("the backup failed; retry {attempt} of {} in {pause}", self.retries));
         session.close().await;
         match tokio::time::timeout(self.retry_pause, session.interrupt.pressed(1)).await {

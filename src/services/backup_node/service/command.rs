@@ -77,7 +77,7 @@ pub async fn run(
         node.running_commands.update(|count| count - 1);
         if !node.is_stopping.get() {
             return ended.map_err(|_| {
-                Failure::new(format!("it took more than {}", humantime::format_duration(limit)))
+                Failure::new(format!("it took more than {}", dkc_base::units::format_time(limit)))
             })?;
         }
     }

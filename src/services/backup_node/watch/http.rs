@@ -100,17 +100,17 @@ fn send(
     };
     let (status, mut answer) = (response.status().as_u16(), String::new());
     let retry_after = response.headers().get("retry-after").filter(|_| matches!(status, 429 | 503));
-    let pause = retry_after.and_then(|value| pause_in(value.to_str().ok()?, chrono::Utc::now()));
+    let pause = retry_after.and_then(|value| pause_in(value.to_str().ok()?, jiff::Timestamp::now()));
     // The status decides even if the rest of the answer is broken.
     let _ = response.into_body().into_reader().take(ANSWER_MAX_BYTES).read_to_string(&mut answer);
     Ok((status, pause, answer))
 }
 
 /// Reads a `Retry-After`, which has seconds or a date.
-fn pause_in(value: &str, now: chrono::DateTime<chrono::Utc>) -> Option<Duration> {
+fn pause_in(value: &str, now: jiff::Timestamp) -> Option<Duration> {
     let pause = match value.trim().parse() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok()?,
-        Err(_) => (chrono::DateTime::parse_from_rfc2822(value).ok()?.to_utc() - now).to_std().ok()?,
+        Err(_) => jiff::fmt::rfc2822::parse(value).ok()?.timestamp().duration_since(now).try_into().ok()?,
     };
     Some(pause.min(PAUSE_MAX))
 }
