@@ -1,7 +1,7 @@
 //! Parses a machine's description of its identity, its addresses and its listening sockets.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
@@ -43,7 +43,7 @@ impl Machine {
                 }
                 "binds" => machine.binds_any_address = true,
                 "resolved" => machine.resolved.extend(value.parse::<IpAddr>()),
-                "socket" => machine.sockets.extend(parse_socket(value)),
+                "socket" => machine.sockets.extend(dkc_platform::socket_table::address(value)),
                 "listener" => machine.listeners.push(value.into()),
                 _ => {}
             }
@@ -97,18 +97,6 @@ fn contains((network, length): (IpAddr, u32), ip: IpAddr) -> bool {
 fn parse_prefix(text: &str) -> Option<(IpAddr, u32)> {
     let (ip, length) = text.split_once('/')?;
     Some((ip.parse().ok()?, length.parse().ok()?))
-}
-
-/// Parses an address of `/proc/net/tcp` or `tcp6`, which consists of little-endian words of 32 bits.
-fn parse_socket(text: &str) -> Option<SocketAddr> {
-    let (hex, port) = text.split_once(':')?;
-    let mut bytes = u128::from_str_radix(hex, 16).ok()?.to_be_bytes();
-    bytes.chunks_mut(4).for_each(<[u8]>::reverse);
-    let ip = match hex.len() {
-        8 => IpAddr::V4(Ipv4Addr::from_bits(u128::from_be_bytes(bytes) as u32)),
-        _ => Ipv6Addr::from(bytes).to_canonical(),
-    };
-    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]

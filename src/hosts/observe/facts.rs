@@ -2,7 +2,6 @@
 //! are ignored for compatibility with newer probes.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::NodeName;
@@ -67,7 +66,9 @@ impl Reader {
             "user_sandbox" => facts.user_sandbox = Some(value == "yes"),
             "login_user_only" => facts.login_user_only = Some(value.into()),
             "program" => facts.programs.extend(program_with_bytes(value)),
-            "listen" => facts.listening.extend(parse_listen_address(value)),
+            "listen" => {
+                facts.listening.extend(dkc_platform::socket_table::address(value).map(|it| it.to_string()))
+            }
             "other" => drop(facts.other_nodes.insert(value.into())),
             "node" => {
                 self.end_node();
@@ -296,23 +297,6 @@ fn parse_restarts(line: &str) -> Option<(u64, String)> {
 fn program_of_link(link: &str) -> Option<String> {
     let (folder, _) = link.rsplit_once('/')?;
     folder.rsplit('/').next().filter(|digest| !digest.is_empty()).map(str::to_owned)
-}
-
-/// Converts an address such as `0100007F:1F54` to `127.0.0.1:8020`. The kernel prints each 32-bit word of the
-/// address in host byte order.
-fn parse_listen_address(word: &str) -> Option<String> {
-    let (address, port) = word.split_once(':')?;
-    let port = u16::from_str_radix(port, 16).ok()?;
-    let text: Option<Vec<u32>> = (0..address.len() / 8)
-        .map(|i| u32::from_str_radix(address.get(i * 8..i * 8 + 8)?, 16).ok())
-        .collect();
-    let bytes: Vec<u8> = text?.iter().flat_map(|word| word.to_le_bytes()).collect();
-    let ip = match bytes.len() {
-        4 => IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?)),
-        16 => IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?)),
-        _ => return None,
-    };
-    Some(std::net::SocketAddr::new(ip, port).to_string())
 }
 
 /// Parses `DIR REASON`. These directories have no spaces in their names.
