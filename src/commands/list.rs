@@ -1,12 +1,10 @@
 //! `list` prints registered names, one per line. With `-o`, it prints the same as `show`.
 
-use dkc_cluster::config::PARAMETERS;
 use dkc_inventory::show;
 
 use super::show::Args as What;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::words::arguments::ConfigTarget;
 use crate::words::syntax::Syntax;
 
 /// List registered names, one per line
@@ -46,13 +44,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
             let nodes = super::show::nodes(&inventory, cluster_args)?;
             nodes.iter().map(ToString::to_string).collect()
         }
-        What::Config(cluster_args) => match &cluster_args.of.name {
-            // A cluster's name lists the parameters that can be set, because existing scripts rely on that.
-            Some(name) if matches!(session.config_named(name)?, ConfigTarget::Cluster(_)) => {
-                PARAMETERS.iter().map(|parameter| parameter.name.to_owned()).collect()
-            }
-            _ => show::list_configs(&inventory),
-        },
+        What::Config(_) => show::list_configs(&inventory),
     };
     names.iter().for_each(|name| session.ui.data_line(name));
     session.say_nothing_found(names.is_empty());

@@ -87,9 +87,9 @@ fn show(session: &Session) {
     let output = output.unwrap_or_else(|| "default".into());
     let timeout =
         format!("{:?}", session.defaults.timeout.unwrap_or(crate::execution::session::TIMEOUT_DEFAULT));
-    // Scripts of earlier releases expect two rows.
     let switches = [("strict", session.ui.is_strict()), ("dry-run", session.defaults.dry_run)];
-    let switches = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (name, "on".to_owned()));
+    let switches =
+        switches.into_iter().map(|(name, is_on)| (name, if is_on { "on" } else { "off" }.to_owned()));
     let settings = [("output", output), ("timeout", timeout)].into_iter().chain(switches);
     let settings = settings.map(|(setting, value)| Setting { setting, value });
     let listing = Listing::of(&["setting", "value"], settings);

@@ -178,9 +178,7 @@ pub fn stray_noun(outline: &Outline, typed: &[String], context: &Context) -> Opt
     if !takes_hosts || others.peek().is_none() || !is_english(word) || context.is_subject(word) {
         return None;
     }
-    // In a script, `register app h6` registers a host named app. Existing scripts may rely on that.
-    let is_known = has(OTHER_NOUNS, word.strip_suffix('s').unwrap_or(word))
-        && !(context.is_script && typed[0] == REGISTER_VERB);
+    let is_known = has(OTHER_NOUNS, word.strip_suffix('s').unwrap_or(word));
     let is_odd = !context.is_script && (outline.bare.len() == 2 || !others.any(|other| is_english(other)));
     (is_known || is_odd).then(|| {
         let mut lines = related_help(std::slice::from_ref(word), &[], context);
