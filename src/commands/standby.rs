@@ -210,7 +210,7 @@ async fn cancel_promotion(session: &mut Session, cluster: &ClusterName) -> Resul
         });
         return session.exit_if_pending(is_open);
     }
-    // The request is sent in any case, because a server of release 0.2.0 does not report its order.
+    // The request is sent in any case, because the promotion may have begun since it was observed.
     let request = FeedRequest::Order(0, Order::Cancel).to_control();
     let (mut client, mut cause) = (FeedClient::new(session, cluster), String::new());
     for _ in 0..CANCEL_ATTEMPTS_MAX {

@@ -86,6 +86,9 @@ pub enum Value {
     Boolean(bool),
 }
 
+// Budgets and sessions count with this size, so all replicas must agree on it (R1).
+const _: () = assert!(size_of::<Value>() == 40);
+
 /// The reason why an operation failed. The messages are those that Redis uses, where it has the same error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[repr(u8)]

@@ -135,12 +135,13 @@ pub struct ReplySender {
     destination: Option<Destination>,
     /// See [`ReplySender::accepting_no_entry`].
     accepts_no_entry: bool,
-    then: Option<Box<dyn FnOnce(bool) + Send + Sync>>,
+    /// See [`ReplySender::after_answer`].
+    follow_up: Option<Box<dyn FnOnce(bool) + Send + Sync>>,
 }
 
 impl ReplySender {
     fn to(destination: Destination) -> ReplySender {
-        ReplySender { destination: Some(destination), accepts_no_entry: false, then: None }
+        ReplySender { destination: Some(destination), accepts_no_entry: false, follow_up: None }
     }
 
     /// Sets whether a write without effect may be answered without a log entry. That needs a sender that
@@ -151,8 +152,8 @@ impl ReplySender {
     }
 
     /// Sets the work to do after the answer is sent. Its argument says whether that was a reply.
-    pub fn then(&mut self, work: impl FnOnce(bool) + Send + Sync + 'static) {
-        self.then = Some(Box::new(work));
+    pub fn after_answer(&mut self, work: impl FnOnce(bool) + Send + Sync + 'static) {
+        self.follow_up = Some(Box::new(work));
     }
 
     pub(crate) fn accepts_no_entry(&self) -> bool {
@@ -228,7 +229,7 @@ impl ReplySender {
 
     /// Creates a responder that discards the answer.
     pub fn nobody() -> ReplySender {
-        ReplySender { destination: None, accepts_no_entry: false, then: None }
+        ReplySender { destination: None, accepts_no_entry: false, follow_up: None }
     }
 
     /// Waits until the connection has room and it is this sender's turn to send bulk data. Returns `None` if
@@ -277,7 +278,7 @@ impl ReplySender {
             }
             None => {}
         }
-        self.then.take().into_iter().for_each(|work| work(is_reply));
+        self.follow_up.take().into_iter().for_each(|work| work(is_reply));
     }
 }
 

@@ -108,7 +108,7 @@ struct WitnessedRead<R> {
     group: GroupId,
     until: Instant,
     body: BytesMut,
-    /// Such a read is not sent again, because its answer does not prove that the write has been applied.
+    /// Such a read is not sent again, because the server would not hold it, and it could overtake its write.
     follows_write: bool,
 }
 

@@ -8,7 +8,7 @@ use crate::{Item, Rows};
 
 /// With fewer keys there is little to overlap.
 const KEYS_MIN: usize = 4;
-/// The commands of this many keys leave the last key's row in the cache.
+/// The keys that are loaded together. With many more, the first commands would evict the rows of the last.
 const KEYS_PER_STEP: usize = 32;
 /// The rows of more keys would evict each other.
 const KEYS_MAX: usize = 2048;

@@ -37,7 +37,7 @@ pub struct ExistingRecord {
     pub is_live: bool,
 }
 
-/// See the fields of [`ExistingRecord`].
+/// Whether a record is in its namespace's counts, and whether clients see it.
 pub struct Liveness {
     pub is_counted: bool,
     pub is_live: bool,

@@ -42,6 +42,7 @@ mod pipelines;
 mod planned_merges;
 #[cfg(not(feature = "simulation"))]
 mod quota_retries;
+#[cfg(not(feature = "simulation"))]
 mod redis_client;
 mod refusals;
 mod reload;

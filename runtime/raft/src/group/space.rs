@@ -32,7 +32,7 @@ impl Group {
     pub fn lacks_space(&self, write: &Write, retry: Option<WriteId>) -> Option<Answer> {
         let refusal = self.judge_space(write)?;
         let Some(WriteId { session, sequence }) = retry else { return Some(refusal) };
-        // A new leader must have applied the earlier terms before it reads the session.
+        // This check comes first, because the session is complete only once earlier terms are applied.
         let refusal = self.refusal_from_state(refusal);
         match self.machine.has_applied(session, sequence) {
             Some(true) => None,

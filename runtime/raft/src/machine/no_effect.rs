@@ -8,7 +8,7 @@ use dkc_tablet::evaluation::UnloggedResult;
 use super::Machine;
 
 impl Machine {
-    /// See [`Tablet::has_applied`](dkc_tablet::Tablet::has_applied). Returns `None` if the call would wait.
+    /// Returns whether the session has this write's outcome, or `None` while an entry is being applied.
     pub(crate) fn has_applied(&self, session: u64, sequence: u64) -> Option<bool> {
         Some(self.state.try_read()?.tablet()?.has_applied(session, sequence))
     }

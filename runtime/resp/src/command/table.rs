@@ -72,7 +72,7 @@ const fn bucket_of(mut name: &[u8]) -> usize {
     hash % BUCKETS
 }
 
-/// Looks up a command or subcommand by its lower-case name, such as `get` or `client|id`.
+/// Looks up a command or subcommand by its name, such as `get` or `client|id`.
 pub fn find_whole(name: &str) -> Option<&'static CommandInfo> {
     match name.split_once('|') {
         Some((command, subcommand)) => find(command)?.subcommand(subcommand.as_bytes()),

@@ -18,7 +18,7 @@ const UNCLAIMED_MAX: usize = 64;
 pub struct FollowingReads {
     sender: Sender,
     unclaimed: VecDeque<(WriteId, Frame)>,
-    /// Takes the frames whose write has got its reply. Each had a place in a tablet's queue of writes.
+    /// The frames whose write has got its reply. The tablets' queues of writes limit their number.
     released: mpsc::UnboundedSender<Frame>,
 }
 
@@ -55,7 +55,8 @@ impl FollowingReads {
         let Some((_, frame)) = at.and_then(|at| self.unclaimed.remove(at)) else { return };
         let (sender, released) = (self.sender.clone(), self.released.clone());
         // The queue ends with the connection.
-        respond
-            .then(move |is_reply| if is_reply { drop(released.send(frame)) } else { refuse(sender, &frame) });
+        respond.after_answer(
+            move |is_reply| if is_reply { drop(released.send(frame)) } else { refuse(sender, &frame) },
+        );
     }
 }

@@ -76,9 +76,12 @@ impl Clients {
                 None => Command::Read(Read::Get { key: key(*number) }),
             };
             let commands = planned.iter().map(command).collect();
-            let outcomes = client.with_router(async move |router| match has_one_write {
-                true => write_then_read(&router, commands).await,
-                false => router.execute_in_order(commands, None).await,
+            let outcomes = client.with_router(async move |router| {
+                if has_one_write {
+                    write_then_read(&router, commands).await
+                } else {
+                    router.execute_in_order(commands, None).await
+                }
             });
             let steps = planned.into_iter().zip(outcomes.await).filter_map(|((key, piece), outcome)| {
                 self.record.count(if outcome.is_ok() {

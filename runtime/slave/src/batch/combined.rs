@@ -38,8 +38,7 @@ pub(crate) fn count_in_one_slot<'c>(
     let is_write = |(_, (command, _)): &(usize, (&Command, usize))| matches!(command, Command::Write(_));
     let writes = || commands.clone().enumerate().filter(is_write).map(|(place, _)| place);
     let (Some(first), Some(last)) = (writes().next(), writes().last()) else { return 0 };
-    // A full quota or disk refuses a transaction as a whole, even its retry. Leading deletes and pops must
-    // succeed.
+    // A full quota or disk refuses a transaction as a whole, but leading deletes and pops must succeed.
     let mut frees = commands.clone().filter_map(|(command, _)| match command {
         Command::Write(write) => Some(write.only_frees()),
         Command::Read(_) => None,

@@ -512,7 +512,7 @@ impl Upstream {
                 let expires_at_ms = u64::try_from(*until_ms).ok();
                 Some((*version as u64, content.map(|content| UpstreamRecord::new(content, 0, expires_at_ms))))
             }
-            // Release 0.2.0 refuses to dump a hash with expiring fields.
+            // The value is too large for a dump.
             [Value::Integer(version), _, Value::Error(_)] => Some((*version as u64, None)),
             // The key was deleted in the meantime.
             [_, _, Value::Nil] => Some((0, None)),

@@ -4,8 +4,8 @@
 //! *Invariant (D5):* a frozen generation has the rows and the position of one moment between two commits.
 //!
 //! *Invariant:* a removed row stays here as a tombstone, because otherwise an older value in the engine would
-//! reappear. The exception is a row that was absent when it entered the growing layer. The cache knows that,
-//! and it holds for every row of a large reply.
+//! reappear. The exception is a row that was absent when it entered the growing layer. Either the cache
+//! knew that, or the row holds a large reply, which is written only once.
 
 use std::iter::Peekable;
 use std::ops::{Bound, RangeInclusive};
