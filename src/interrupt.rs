@@ -38,7 +38,7 @@ impl Interrupt {
         self.count.send_modify(|count| *count += 2);
     }
 
-    pub fn is_terminated(&self) -> bool {
+    pub(crate) fn is_terminated(&self) -> bool {
         self.is_terminated.load(Ordering::Relaxed)
     }
 
@@ -59,7 +59,7 @@ impl Interrupt {
     }
 
     /// Waits until Ctrl-C has been pressed at least `times` times.
-    pub async fn pressed(&self, times: u32) {
+    pub(crate) async fn pressed(&self, times: u32) {
         let mut receiver = self.count.subscribe();
         // The sender lives in `self`, so waiting cannot fail.
         let _ = receiver.wait_for(|count| *count >= times).await;

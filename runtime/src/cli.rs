@@ -161,12 +161,12 @@ pub(crate) struct Failure {
 }
 impl Failure {
     /// Returns a failure with the general exit status 1.
-    pub fn new(message: impl ToString) -> Failure {
+    pub(crate) fn new(message: impl ToString) -> Failure {
         Failure { message: message.to_string(), status: 1 }
     }
 
     /// Prints the message, and returns the exit status.
-    pub fn report(self) -> ExitCode {
+    pub(crate) fn report(self) -> ExitCode {
         // Standard error may be a file on a full disk: the exit status still says what it was.
         let _ = writeln!(std::io::stderr(), "dkcd: {}", self.message);
         notify::ended(&self.message);

@@ -25,7 +25,7 @@ const UUID_FILE_MODE: u32 = 0o644;
 
 /// Creates the data directory of a new node. Returns false if it already exists with this UUID, and fails if
 /// it has another UUID.
-pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> {
+pub(crate) fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> {
     match check_identity(directory, uuid) {
         Ok(()) => return Ok(false),
         Err(StartError::NoIdentity { .. }) => {}
@@ -83,7 +83,7 @@ fn check_no_mark(path: PathBuf, refused: impl Fn(PathBuf, String) -> StartError)
 }
 
 /// Runs the node until a signal stops it. Returns after a clean shutdown.
-pub async fn run(directory: PathBuf, config: NodeConfig) -> Result<(), StartError> {
+pub(crate) async fn run(directory: PathBuf, config: NodeConfig) -> Result<(), StartError> {
     run_until(directory, config, stop_at_signal()).await
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn run_restartable(
 }
 
 /// Checks that this program could take over from the slave that runs in the directory.
-pub fn check_slave(directory: &Path, config: &NodeConfig) -> Result<(), StartError> {
+pub(crate) fn check_slave(directory: &Path, config: &NodeConfig) -> Result<(), StartError> {
     check_identity(directory, config.node_uuid)?;
     check_not_removed(directory)?;
     Ok(dkc_slave::check_start(directory, config)?)
@@ -130,7 +130,7 @@ pub(crate) fn stop_at_pending_signal() -> io::Result<watch::Receiver<bool>> {
 }
 
 /// Runs the node until `stopped` is true.
-pub async fn run_until(
+pub(crate) async fn run_until(
     directory: PathBuf,
     config: NodeConfig,
     stopped: watch::Receiver<bool>,
@@ -210,7 +210,7 @@ async fn run_locked(
 }
 
 /// Installs the handlers for SIGTERM and SIGINT, and returns a future that completes at the next such signal.
-pub fn next_signal() -> impl Future<Output = ()> {
+pub(crate) fn next_signal() -> impl Future<Output = ()> {
     let handlers = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
     async {
         let (Ok(mut terminate), Ok(mut interrupt)) = handlers else {

@@ -56,7 +56,7 @@ fn with_joined_id(mut outline: Outline, context: &Context) -> Result<Vec<Outline
     Ok(vec![outline])
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let Args::Slave { of, id, host, dir } = args;
     let cluster = session.cluster_name(of.name.as_ref())?;
     let inventory = session.inventory()?;

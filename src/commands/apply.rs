@@ -87,7 +87,7 @@ pub struct ConfigArgs {
     pub allow_no_quorum: bool,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match (args.what, args.file) {
         (None, Some(path)) => {
             let (allow_silent, allow_no_tolerance) = (args.allow_silent, args.allow_no_tolerance);
@@ -133,7 +133,7 @@ pub(super) fn plan_config(
 
 /// Returns the clusters that `config_args` selects. If it names a configuration group without clusters,
 /// prints a note and returns `None`.
-pub fn clusters(
+pub(crate) fn clusters(
     session: &Session,
     config_args: &ConfigOrCluster,
 ) -> Result<Option<Vec<ClusterName>>, CommandError> {
@@ -159,7 +159,7 @@ pub fn clusters(
 }
 
 /// Returns the hosts of all nodes of these clusters.
-pub fn hosts(inventory: &Inventory, clusters: &[ClusterName]) -> BTreeSet<HostAddress> {
+pub(crate) fn hosts(inventory: &Inventory, clusters: &[ClusterName]) -> BTreeSet<HostAddress> {
     inventory.hosts_of(clusters.iter().flat_map(|name| inventory.nodes_of(name)))
 }
 

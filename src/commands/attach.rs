@@ -32,7 +32,7 @@ pub struct Args {
     pub allow_no_tolerance: bool,
 }
 
-pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
     args.servers.iter_mut().for_each(|server| server.host = inventory.address_of(&server.host));

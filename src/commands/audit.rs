@@ -30,7 +30,7 @@ fn syntax() -> Syntax {
         .idiom("#show? audit log|logs|trail", "list")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let AuditLog { entries, is_torn } = session.store.audit()?;
     if is_torn {
         session.ui.warn("the last line was cut off while it was written; the next change removes it");

@@ -88,7 +88,7 @@ pub struct ImportArgs {
     pub passphrase_file: Option<PathBuf>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Export(args) => export(session, &args),
         Args::Import(args) => import(session, &args).await,

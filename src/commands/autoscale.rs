@@ -105,7 +105,7 @@ struct DecisionOutput {
     why: String,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     session.ui.note_change(false);
     let rules = rules_from_args(&args)?;
     let name = session.cluster_name(args.of.name.as_ref())?;

@@ -2,7 +2,7 @@
 //! existing backups.
 
 pub(super) mod at;
-pub mod create;
+pub(crate) mod create;
 mod deleted;
 mod follow;
 pub(crate) mod forget;
@@ -20,7 +20,7 @@ mod schedule;
 mod source;
 mod systemd;
 pub(crate) mod trial;
-pub mod windows;
+pub(crate) mod windows;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ pub(crate) use self::lookup::find;
 use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
 pub(crate) use self::schedule::{TimerState, timer_state, units};
-pub use self::source::{CheckedBackup, Source};
+pub(crate) use self::source::{CheckedBackup, Source};
 pub(crate) use self::source::{refuse_other_databases, with_moves_of};
 use self::windows::Window;
 use crate::errors::{CommandError, codes, remedy};
@@ -229,7 +229,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let place = match &args {
         Args::Create(args) => args.how.to.as_ref(),
         Args::Show(existing) | Args::Delete(existing) => existing.at.from.as_ref(),
@@ -279,11 +279,14 @@ async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), Command
 }
 
 /// Default location of backups, relative to the inventory's directory.
-pub const DEFAULT_DIRECTORY: &str = crate::local::store::BACKUPS_DIRECTORY;
+pub(crate) const DEFAULT_DIRECTORY: &str = crate::local::store::BACKUPS_DIRECTORY;
 
 /// Returns the given backup location or the default one. A local path is made absolute, because an operation
 /// may be resumed from another working directory.
-pub fn location(session: &Session, given: Option<&BackupLocation>) -> Result<BackupLocation, CommandError> {
+pub(crate) fn location(
+    session: &Session,
+    given: Option<&BackupLocation>,
+) -> Result<BackupLocation, CommandError> {
     let path = match given {
         Some(remote @ (BackupLocation::Bucket { .. } | BackupLocation::Host { .. })) => {
             return Ok(remote.clone());
@@ -299,7 +302,10 @@ pub fn location(session: &Session, given: Option<&BackupLocation>) -> Result<Bac
 
 /// Returns the ` --from PLACE` option to append to a suggested command, or an empty string for the default
 /// location.
-pub fn format_from_option(session: &Session, given: Option<&BackupLocation>) -> Result<String, CommandError> {
+pub(crate) fn format_from_option(
+    session: &Session,
+    given: Option<&BackupLocation>,
+) -> Result<String, CommandError> {
     match given {
         Some(_) => Ok(format!(" --from {}", crate::ui::word(&location(session, given)?.to_string()))),
         None => Ok(String::new()),
@@ -307,17 +313,17 @@ pub fn format_from_option(session: &Session, given: Option<&BackupLocation>) -> 
 }
 
 /// Converts a path to a string for a plan. Plans are JSON, so the path must be UTF-8.
-pub fn path_text(path: &Path) -> Result<String, CommandError> {
+pub(crate) fn path_text(path: &Path) -> Result<String, CommandError> {
     let text = path.to_str().map(str::to_owned);
     text.ok_or_else(|| CommandError::usage(format!("{} is not UTF-8", path.display())))
 }
 
 /// Converts a path to an absolute one, for a resumed operation or a timer that has another working directory.
-pub fn absolute_text(path: &Path) -> Result<String, CommandError> {
+pub(crate) fn absolute_text(path: &Path) -> Result<String, CommandError> {
     path_text(&std::path::absolute(path).map_err(|error| CommandError::bug(error.to_string()))?)
 }
 
-pub fn location_text(place: &BackupLocation) -> Result<String, CommandError> {
+pub(crate) fn location_text(place: &BackupLocation) -> Result<String, CommandError> {
     path_text(&place.shown())
 }
 
@@ -338,7 +344,7 @@ fn describe(manifest: &Manifest) -> String {
     )
 }
 
-pub fn time_of(ms: u64) -> String {
+pub(crate) fn time_of(ms: u64) -> String {
     if ms <= calendar::RFC3339_MAX_MS { calendar::to_the_second(ms) } else { String::new() }
 }
 
@@ -592,7 +598,11 @@ fn warn_of_last_backups(session: &Session, owners: &Owners<'_>, last: &[(&str, &
 }
 
 /// Opens the backup `name`. Only its manifest is read.
-pub fn open(session: &Session, name: &str, from: Option<&BackupLocation>) -> Result<Backup, CommandError> {
+pub(crate) fn open(
+    session: &Session,
+    name: &str,
+    from: Option<&BackupLocation>,
+) -> Result<Backup, CommandError> {
     Backup::open(&location(session, from)?.join(name)).map_err(|error| match error {
         ArchiveError::NoBackup { .. } if continuous::cluster_of_directory(name).is_some() => {
             let advice =
@@ -604,7 +614,7 @@ pub fn open(session: &Session, name: &str, from: Option<&BackupLocation>) -> Res
 }
 
 /// Unlocks the backup with the `--identity` file, if one was given.
-pub fn unlock(backup: &mut Backup, key: &IdentityArgs) -> Result<(), CommandError> {
+pub(crate) fn unlock(backup: &mut Backup, key: &IdentityArgs) -> Result<(), CommandError> {
     Ok(key.identity.as_ref().map_or(Ok(()), |file| backup.unlock(file))?)
 }
 

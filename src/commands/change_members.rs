@@ -22,7 +22,7 @@ use crate::local::store::holder;
 
 /// The servers that join (`come`) and leave a cluster in one operation.
 #[derive(Debug, Clone)]
-pub struct MemberChanges {
+pub(crate) struct MemberChanges {
     pub cluster: ClusterName,
     pub joining: Vec<Destination>,
     pub network: Network,
@@ -33,7 +33,7 @@ pub struct MemberChanges {
 }
 
 impl MemberChanges {
-    pub fn new(
+    pub(crate) fn new(
         cluster: ClusterName,
         joining: Vec<NodeAddress>,
         leave: Vec<MemberNo>,
@@ -45,7 +45,7 @@ impl MemberChanges {
 }
 
 /// A plan and its inputs.
-pub struct PreparedChange {
+pub(crate) struct PreparedChange {
     pub plan: Plan,
     /// The ring before and after the change.
     pub reshape: RebalanceEstimate,
@@ -69,7 +69,7 @@ pub struct MemberChangeArgs {
 }
 
 /// Carries out the change, or only stages it if `--stage` was given.
-pub async fn run(
+pub(crate) async fn run(
     session: &mut Session,
     verb: &str,
     wanted: MemberChanges,
@@ -79,13 +79,17 @@ pub async fn run(
 }
 
 /// Plans the change and carries it out.
-pub async fn apply(session: &mut Session, verb: &str, wanted: &MemberChanges) -> Result<(), CommandError> {
+pub(crate) async fn apply(
+    session: &mut Session,
+    verb: &str,
+    wanted: &MemberChanges,
+) -> Result<(), CommandError> {
     let prepared = prepare(session, verb, wanted).await?;
     carry_out(session, &wanted.cluster, prepared).await
 }
 
 /// Observes all hosts involved and makes the plan. Writes nothing but newly accepted host keys.
-pub async fn prepare(
+pub(crate) async fn prepare(
     session: &mut Session,
     verb: &str,
     wanted: &MemberChanges,
@@ -158,7 +162,7 @@ fn with_servers(
 ///
 /// If an operator on another machine has already begun to add a server at one of these addresses, the edit
 /// takes over that server's identity and number, and the hosts are observed again.
-pub async fn observe_with_new_members(
+pub(crate) async fn observe_with_new_members(
     session: &mut Session,
     verb: &str,
     edited: EditOutcome,
@@ -181,7 +185,7 @@ pub async fn observe_with_new_members(
 }
 
 /// Returns a membership lock with a new id, held by this operator.
-pub fn new_lock() -> Lock {
+pub(crate) fn new_lock() -> Lock {
     Lock { id: OperationId::of_speaking_holder(Uuid::new_v4()), holder: holder() }
 }
 
@@ -193,7 +197,7 @@ fn not_yet_removed(inventory: &Inventory, wanted: &MemberChanges) -> Vec<MemberN
 }
 
 /// Shows the plan, asks for confirmation, carries it out and prints the cluster's state.
-pub async fn carry_out(
+pub(crate) async fn carry_out(
     session: &mut Session,
     cluster: &ClusterName,
     prepared: PreparedChange,

@@ -115,7 +115,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     let (inventory, mut new) = (session.inventory()?, UnregisteredHosts::none(session));
     let listed = args.listed.hosts()?;
     if args.fix {

@@ -14,7 +14,7 @@ pub struct Args {
     pub shell: crate::words::complete::Shell,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let script = crate::words::complete::completion_script(args.shell)
         .map_err(|e| CommandError::bug(format!("cannot generate the completion script: {e}")))?;
     session.ui.data(&script);

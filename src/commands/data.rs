@@ -13,7 +13,7 @@ mod forms;
 mod import;
 mod keys;
 pub(crate) mod migrate;
-pub mod namespaces;
+pub(crate) mod namespaces;
 mod outcome;
 mod prompt;
 pub(crate) mod queue;
@@ -27,18 +27,18 @@ mod watch;
 
 use std::time::Duration;
 
-pub use attributes::HISTORY_MAX;
+pub(crate) use attributes::HISTORY_MAX;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_base::text::quoted;
 use dkc_cluster::control::DataRequest;
 use dkc_kv::{Command, Expiry, Reply, StoreMode, Value, Write};
 use outcome::{print, print_done, print_number, print_outcome};
-pub use prompt::keys_with_prefix;
-pub use redis::{remaining_syntax, syntax, syntax_error};
+pub(crate) use prompt::keys_with_prefix;
+pub(crate) use redis::{remaining_syntax, syntax, syntax_error};
 use sealed::{DecryptArgs, EncryptArgs};
-pub use server::Server;
-pub use sub::TREE_KEYS_MAX;
+pub(crate) use server::Server;
+pub(crate) use sub::TREE_KEYS_MAX;
 use values::{Style, ValueArgs};
 
 use crate::errors::{CommandError, codes};
@@ -374,7 +374,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     // `dkc data` opens a prompt too, so it gets the prompt's default.
     session.is_at_prompt |= args.command.is_none() && session.is_interactive;

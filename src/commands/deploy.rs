@@ -106,7 +106,7 @@ async fn move_nodes(session: &mut Session, host: &HostAddress, dir: &str) -> Res
 }
 
 /// Deploys the selection. The playground also calls this.
-pub async fn run_selection(
+pub(crate) async fn run_selection(
     session: &mut Session,
     selection: Selection,
     config_only: bool,
@@ -192,13 +192,13 @@ fn selection(inventory: &Inventory, args: &Args) -> Result<Selection, CommandErr
 
 /// Describes the program to deploy: the shell's own executable, and the builds for other platforms that are
 /// next to it.
-pub fn own_program() -> Result<Program, CommandError> {
+pub(crate) fn own_program() -> Result<Program, CommandError> {
     builds::own().map_err(operation::world_error)
 }
 
 /// Returns the existing certificate authorities of these clusters. An authority that an earlier cluster of
 /// the same name left behind is skipped.
-pub fn authorities_of<'a>(
+pub(crate) fn authorities_of<'a>(
     session: &Session,
     inventory: &Inventory,
     clusters: impl Iterator<Item = &'a ClusterName>,

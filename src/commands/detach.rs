@@ -28,7 +28,7 @@ pub struct Args {
     pub allow_no_tolerance: bool,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let wanted = MemberChanges {
         is_detached: true,
         ..MemberChanges::new(args.of.name, Vec::new(), args.no, args.allow_no_tolerance)

@@ -35,7 +35,7 @@ fn syntax() -> Syntax {
         .topic("drift pending", "#config change", "config")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let Args::Config(config_args) = args;
     let Some(clusters) = clusters(session, &config_args)? else { return Ok(()) };
     let hosts = hosts(&session.inventory()?, &clusters);

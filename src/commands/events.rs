@@ -55,7 +55,7 @@ struct Event {
     what: String,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     if inventory.clusters.is_empty() {
         return Err(session.nothing_to_check("events", "cluster"));

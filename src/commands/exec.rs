@@ -43,7 +43,7 @@ struct ExecResult {
     stderr: String,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     if session.is_interactive && super::maintenance::takes_host_down(&args.program) {
         confirm_outage(session, &inventory, &args.selectors)?;

@@ -16,7 +16,7 @@ pub struct Args {
     pub language: Option<Language>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let language = args.language.unwrap_or_else(|| Language::of_environment(|name| std::env::var(name).ok()));
     let Some(word) = args.code else {
         session.show(Format::Table, &listing(codes::ALL, language));

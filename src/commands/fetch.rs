@@ -75,7 +75,7 @@ fn host_name(word: &str) -> Result<Destination, String> {
     if host.node_port.is_some() { Err("give the SSH port with --port".into()) } else { Ok(host) }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let NamedHosts { inventory, addresses: named } = named_hosts(session, &args).await?;
     let also = if named.is_empty() { registered_hosts(&inventory, &args)? } else { BTreeSet::new() };
     let follow = (args.follow || named.is_empty())

@@ -22,7 +22,11 @@ pub struct Args {
     pub dir: PathBuf,
 }
 
-pub async fn run(session: &mut Session, args: Args, program: &clap::Command) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    session: &mut Session,
+    args: Args,
+    program: &clap::Command,
+) -> Result<(), CommandError> {
     let files = files(program).map_err(|e| CommandError::bug(format!("cannot generate files: {e}")))?;
     for (path, text) in &files {
         write(&args.dir.join(path), text).map_err(|e| {
@@ -42,7 +46,7 @@ fn write(path: &Path, text: &str) -> std::io::Result<()> {
 }
 
 /// Returns the path (relative to the repository) and the text of every generated file.
-pub fn files(program: &clap::Command) -> std::io::Result<Vec<(String, String)>> {
+pub(crate) fn files(program: &clap::Command) -> std::io::Result<Vec<(String, String)>> {
     let mut files = Vec::new();
     for (shell, name) in [(Shell::Bash, "bash"), (Shell::Zsh, "zsh"), (Shell::Fish, "fish")] {
         files.push((format!("completions/dkc.{name}"), completion_script(shell)?));

@@ -60,7 +60,7 @@ fn syntax() -> Syntax {
         .idiom("grow CLUSTER? to|--to NUMBER #server?", "CLUSTER --total NUMBER")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (inventory, mut joining) = (session.inventory()?, args.servers);
     // Other verbs take a noun, so `grow cluster HOST` does not mean a host named "cluster".
     let is_noun = |first: &Destination| {

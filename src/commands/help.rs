@@ -6,7 +6,7 @@ mod search;
 use dkc_base::ordering::Order;
 use dkc_cluster::config::Parameter;
 
-pub use self::search::{best_matches, is_declared, is_mentioned};
+pub(crate) use self::search::{best_matches, is_declared, is_mentioned};
 use crate::errors::{CommandError, Exit, codes, remedy};
 use crate::execution::session::Session;
 use crate::words::spellings::{self, has};
@@ -164,7 +164,11 @@ pub(crate) const TASKS: &[(&str, &[(&str, &str)])] = &[
     ),
 ];
 
-pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    session: &mut Session,
+    args: Args,
+    mut page: clap::Command,
+) -> Result<(), CommandError> {
     if args.topic.is_empty() {
         session.ui.data(
             &session.brief_screen().map_or_else(|| overview(&page), |screen| short_overview(screen.columns)),
@@ -227,7 +231,7 @@ pub(crate) fn only_subcommand(verb: &clap::Command) -> Option<&clap::Command> {
 }
 
 /// Gives the program's page the verbs by task, in the place of one long list.
-pub fn with_tasks(program: clap::Command) -> clap::Command {
+pub(crate) fn with_tasks(program: clap::Command) -> clap::Command {
     let mut tasks = String::new();
     for (task, verbs) in TASKS {
         tasks += &format!("{task}:\n");
@@ -337,7 +341,7 @@ fn short_overview(columns: usize) -> String {
 }
 
 /// Lists the verbs by task, each with its summary and an example.
-pub fn overview(page: &clap::Command) -> String {
+pub(crate) fn overview(page: &clap::Command) -> String {
     let message = |verb: &str| {
         let message = page.find_subcommand(verb).and_then(|sub| sub.get_about());
         message.map(|message| message.to_string()).unwrap_or_default()
@@ -360,7 +364,7 @@ pub fn overview(page: &clap::Command) -> String {
 
 /// Adds the exit statuses after the examples, on this page and on every page below it. `exits_of` returns a
 /// command's statuses other than 0, 1 and 2.
-pub fn with_sections(command: clap::Command, exits_of: fn(&str) -> &'static [Exit]) -> clap::Command {
+pub(crate) fn with_sections(command: clap::Command, exits_of: fn(&str) -> &'static [Exit]) -> clap::Command {
     let examples_of = |command: &clap::Command| command.get_after_help().map(|text| text.ansi().to_string());
     let exits_for = |verb: &str| exit_section(verb, exits_of(verb));
     let add_sections = |command: clap::Command, examples: Option<String>, exits: &str| {

@@ -36,7 +36,7 @@ struct Row {
     time: String,
 }
 
-pub async fn run(session: &mut Session, _args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, _args: Args) -> Result<(), CommandError> {
     let mut inventories: Vec<(Inventory, bool)> = Vec::new();
     for kept in session.store.generations()? {
         inventories.push((session.store.load_generation(kept.generation)?, false));

@@ -70,7 +70,7 @@ pub struct PairArguments {
     pub namespace: Option<Namespace>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let token = read_token(&args.token).map_err(join_error)?;
     let wanted =
         WantedPair { listen: args.pair.listen, protocol: args.pair.protocol, namespace: args.pair.namespace };

@@ -125,7 +125,7 @@ pub struct ClusterArgs {
     pub source: Option<ClusterName>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let Args::Cluster(mut args) = args;
     let source = args.source.take();
     let Some(moment) = args.at else {
@@ -249,7 +249,7 @@ fn redis_address(word: &str) -> Result<String, String> {
 }
 
 /// Returns the request to launch the cluster in `edited` without any records.
-pub fn request(
+pub(crate) fn request(
     session: &Session,
     operation: Operation,
     name: &ClusterName,
@@ -265,7 +265,7 @@ pub fn request(
 }
 
 /// Plans and carries out the launch of the cluster in `edited`, and restores the backup if there is one.
-pub async fn carry_out(
+pub(crate) async fn carry_out(
     session: &mut Session,
     verb: &str,
     name: &ClusterName,

@@ -31,7 +31,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let read_owners = || {
         let mut owners = session.store.claim_owners()?;
         let editor = session.store.lock_owner()?;

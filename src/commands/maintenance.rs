@@ -115,7 +115,7 @@ pub struct RollArgs {
     pub limit: Duration,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let roll = |RollArgs { hosts, limit }, program, reboots| {
         (hosts, MaintenanceAction::Rolling { program, reboots, limit_s: limit.as_secs().max(1) })
     };

@@ -43,7 +43,7 @@ struct Metrics {
     text: String,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let nodes = session.target(&args.nodes)?.nodes(&inventory).map_err(operation::refused("metrics"))?;
     operation::connect(session, &inventory, &nodes).await;
@@ -75,7 +75,11 @@ fn show(session: &Session, listing: &Listing) {
 }
 
 /// Fetches a node's metrics in Prometheus' text format.
-pub async fn fetch(session: &Session, inventory: &Inventory, node: &NodeName) -> Result<String, WorldError> {
+pub(crate) async fn fetch(
+    session: &Session,
+    inventory: &Inventory,
+    node: &NodeName,
+) -> Result<String, WorldError> {
     let (host, dir) = observe::home_of(&session.world, inventory, node).await?;
     let mut control = host.control(&dir).await?;
     match control.ask(&ControlRequest::Metrics, session.timeout()).await? {

@@ -80,7 +80,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Show { target } => show(session, &target).await,
         Args::Apply { version, target, allow_no_tolerance } => {

@@ -67,7 +67,7 @@ fn syntax() -> Syntax {
 /// A file to write, with its name, content and mode.
 type File = (String, String, u32);
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (name, inventory) = (session.cluster_name(args.of.name.as_ref())?, session.inventory()?);
     operation::cluster_servers("prometheus", &inventory, &name)?;
     let now = parameters(&inventory, &name);

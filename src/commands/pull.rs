@@ -27,7 +27,7 @@ pub struct Args {
     pub words: Vec<String>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (selectors, [file, dir]) = split(&args.words)?;
     let inventory = session.inventory()?;
     let is_dry = session.settings.dry_run;

@@ -28,7 +28,7 @@ pub struct Args {
     pub words: Vec<String>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (selectors, [file, to]) = split(&args.words)?;
     let inventory = session.inventory()?;
     let file = read(file)?;
@@ -49,7 +49,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Splits the arguments into host selectors and the two paths at the end.
-pub fn split(args: &[String]) -> Result<(&[String], [&str; 2]), CommandError> {
+pub(crate) fn split(args: &[String]) -> Result<(&[String], [&str; 2]), CommandError> {
     match args {
         [selectors @ .., first, second] if !selectors.is_empty() => Ok((selectors, [first, second])),
         _ => Err(CommandError::usage("it takes at least one host and two paths")),
@@ -71,7 +71,7 @@ struct CopyRow {
 }
 
 /// Prints the destination of each copy, and returns an error if any host failed.
-pub fn report(
+pub(crate) fn report(
     session: &Session,
     verb: &str,
     mut copied: HostResults<(String, u64)>,

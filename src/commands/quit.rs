@@ -11,7 +11,7 @@ use crate::words::syntax::{Context, Mark, Outline, Syntax};
 pub struct Args {}
 
 /// Does nothing. The loops that read command lines handle `quit` themselves.
-pub async fn run(_session: &mut Session, _args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(_session: &mut Session, _args: Args) -> Result<(), CommandError> {
     Ok(())
 }
 

@@ -83,7 +83,7 @@ pub struct Args {
     pub ignore_backups: bool,
 }
 
-pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     let saved = session.inventory()?;
     args.servers.iter_mut().for_each(|server| server.host = saved.address_of(&server.host));
     let name = args.of.name.clone();

@@ -44,7 +44,7 @@ fn syntax() -> Syntax {
         .idiom("move|migrate #server NUMBER to HOST", "server NUMBER HOST")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let options = args.new_hosts;
     let wanted = MemberChanges {

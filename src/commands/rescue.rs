@@ -42,7 +42,7 @@ pub struct Args {
     pub allow_no_tolerance: bool,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
     let removed = inventory.clusters.get(&cluster).map(|c| c.removed.as_slice()).unwrap_or_default();

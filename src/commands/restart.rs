@@ -65,7 +65,7 @@ pub struct ClusterArgs {
     pub allow_no_quorum: bool,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let is_bare = match &args {
         Args::Cluster(ClusterArgs { target, allow_no_quorum, .. }) => {
             target.of.name.is_none() && target.no.is_empty() && !allow_no_quorum

@@ -131,7 +131,7 @@ fn syntax() -> Syntax {
         .idiom("restore CLUSTER --latest", "CLUSTER --backup latest")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let from = format_from_option(session, args.from.as_ref())?;
     Box::pin(find_and_restore(session, args))
         .await

@@ -19,7 +19,7 @@ pub struct Args {
     pub operation: Option<String>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let past = operation::past(&session.store.journal_dir());
     let operation = match args.operation {
         Some(operation) => operation,

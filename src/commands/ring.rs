@@ -15,7 +15,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use uuid::Uuid;
 
-pub use self::tablets::locate;
+pub(crate) use self::tablets::locate;
 use super::change_members::{new_lock, observe_with_new_members};
 use crate::errors::{CommandError, Exit, codes};
 use crate::execution::operation::{self, InventoryChanges};
@@ -161,7 +161,7 @@ struct NodeAnswer {
     text: String,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args.word.change(args.tablet) {
         Some(word) => change(session, word, args).await,
         None => ask_all(session, args).await,

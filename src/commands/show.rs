@@ -233,7 +233,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
 }
 
 /// Prints one cluster's description as a whole file. JSON is valid YAML, so `apply` reads both forms.
-pub fn describe(session: &Session, args: &ClusterFilterArgs) -> Result<(), CommandError> {
+pub(crate) fn describe(session: &Session, args: &ClusterFilterArgs) -> Result<(), CommandError> {
     let name = session.cluster_name(args.filter().name.as_ref())?;
     let inventory = session.inventory()?;
     let mut description = spec::describe(&inventory, &name)?;
@@ -257,7 +257,7 @@ pub fn describe(session: &Session, args: &ClusterFilterArgs) -> Result<(), Comma
 
 /// Formats the value of a parameter with its unit. Only terminals get this, because scripts may read the
 /// plain numbers from a table.
-pub fn with_unit(parameter: &str, value: &str) -> String {
+pub(crate) fn with_unit(parameter: &str, value: &str) -> String {
     match (Parameter::named(parameter), value.parse()) {
         (Some(parameter), Ok(number)) => parameter.spell(&Setting::Number(number)),
         _ => value.to_owned(),
@@ -363,7 +363,7 @@ impl PairFilterArgs {
 }
 
 /// Returns the selected nodes, servers first within each cluster.
-pub fn nodes(inventory: &Inventory, args: &InstanceFilterArgs) -> Result<Vec<NodeName>, CommandError> {
+pub(crate) fn nodes(inventory: &Inventory, args: &InstanceFilterArgs) -> Result<Vec<NodeName>, CommandError> {
     let selected =
         SelectorMatches::parse(Resolver::new(inventory, args.of.name.as_ref()), &args.selectors, None)?;
     let filter = ClusterFilter { name: args.of.name.clone(), host: None };

@@ -49,7 +49,7 @@ fn syntax() -> Syntax {
         )
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let wanted = MemberChanges::new(args.of.name, Vec::new(), args.no, args.how.allow_no_tolerance);
     change_members::run(session, "shrink", wanted, &args.how).await
 }

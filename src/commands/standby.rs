@@ -133,7 +133,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Create(args) => create(session, args).await,
         Args::Status { of } => status(session, of.name.as_ref()).await,

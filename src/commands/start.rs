@@ -49,7 +49,7 @@ fn syntax() -> Syntax {
         .refuse("is-enabled", "start enables the start at boot, and stop disables it", "status\nhelp start")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let target = match args {
         Args::Cluster(target) => servers(session, &target)?,
         Args::Slave(target) => Target::Slaves { ids: target.id },
@@ -58,7 +58,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Starts the target. The playground also calls this.
-pub async fn run_target(session: &mut Session, target: Target) -> Result<(), CommandError> {
+pub(crate) async fn run_target(session: &mut Session, target: Target) -> Result<(), CommandError> {
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("start"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = StartRequest { operation: operation::begin(session), target };
@@ -91,7 +91,7 @@ pub(super) fn revocations_to_restore(
 }
 
 /// Returns the servers that a cluster command targets.
-pub fn servers(session: &Session, target: &ClusterTarget) -> Result<Target, CommandError> {
+pub(crate) fn servers(session: &Session, target: &ClusterTarget) -> Result<Target, CommandError> {
     let cluster = session.cluster_name(target.of.name.as_ref())?;
     Ok(Target::Servers { cluster, numbers: target.no.clone() })
 }

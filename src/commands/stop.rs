@@ -55,7 +55,7 @@ pub struct ClusterArgs {
     pub allow_no_quorum: bool,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (target, allow_silent, allow_no_quorum) = match args {
         Args::Cluster(args) => {
             (super::start::servers(session, &args.target)?, args.allow_silent, args.allow_no_quorum)

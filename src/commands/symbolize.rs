@@ -35,7 +35,7 @@ pub struct Args {
     pub allow_other_program: bool,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let text = read(args.file.as_deref()).map_err(|error| {
         let name = args.file.as_deref().map_or("standard input".into(), |file| file.display().to_string());
         CommandError::new(&codes::FILE_UNREADABLE, format!("{name}: {error}"))

@@ -93,7 +93,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Show { of, ca: true } => show_authority(session, &of),
         Args::Show { of, ca: false } => show(session, &of).await,
@@ -196,7 +196,7 @@ async fn plan_revocation(
 ///
 /// At a terminal, the operator confirms the revocation of a serving slave. A script is not asked, because
 /// `--forget` already says that the slave is to go.
-pub async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
+pub(crate) async fn revoke_before_removal(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let Some(known) = inventory.slaves.get(&slave) else { return Ok(()) };
     let (cluster, identity) = (known.cluster.clone(), known.node_uuid);

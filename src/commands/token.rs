@@ -138,7 +138,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Issue(args) => issue(session, args).await,
         Args::List { of } => list(session, &of).await,
@@ -147,7 +147,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Resolves the cluster's name and observes its hosts.
-pub async fn observe_cluster(
+pub(crate) async fn observe_cluster(
     session: &mut Session,
     cluster_args: &OptionalCluster,
     verb: &'static str,
@@ -221,7 +221,7 @@ fn id_of(inventory: &Inventory, cluster: &ClusterName) -> Result<ClusterId, Comm
 }
 
 /// Returns the trust anchors of the cluster's nodes, in PEM.
-pub fn anchors_pem(
+pub(crate) fn anchors_pem(
     session: &Session,
     inventory: &Inventory,
     cluster: &ClusterName,
@@ -253,7 +253,7 @@ fn print(session: &Session, token: &JoinToken, new: &NewToken) {
 }
 
 /// Returns the cluster's tokens and enrolled slaves, as reported by the servers that answered.
-pub fn tokens_of(
+pub(crate) fn tokens_of(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
@@ -304,7 +304,7 @@ async fn list(session: &mut Session, cluster_args: &OptionalCluster) -> Result<(
 
 /// Returns why the token is no longer valid, or `None` while it is. The expiry time is also checked here,
 /// because the cluster marks a token as expired only after a delay.
-pub fn invalid_reason(token: &TokenView) -> Option<String> {
+pub(crate) fn invalid_reason(token: &TokenView) -> Option<String> {
     match &token.end {
         Some(TokenEnd::UsedUp) => Some("used up".into()),
         Some(TokenEnd::Revoked(revoked_by)) => Some(format!("revoked by {revoked_by}")),

@@ -71,7 +71,7 @@ struct WatchedCluster {
     problems: parking_lot::Mutex<Vec<Problem>>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let name = session.cluster_name(args.of.name.as_ref())?;
     let place = WatchedCluster { name, started: Instant::now(), problems: Default::default() };
     operation::cluster_servers("top", &session.inventory()?, &place.name)?;

@@ -53,7 +53,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Show { hosts } => show(session, &hosts),
         Args::Update { host, host_key } => update_pinned_key(session, host, host_key).await,

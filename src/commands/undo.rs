@@ -30,7 +30,7 @@ fn syntax() -> Syntax {
     Syntax::new().verbs("revert").main("to", Shape::Any).idiom("undo|revert last change?", "")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let locked = session.lock()?;
     if args.broken {
         return replace_broken(session, &locked, args.to);

@@ -86,7 +86,7 @@ fn syntax() -> Syntax {
         .idiom("upgrade CLUSTER? --check", "CLUSTER --dry-run")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = args.of.name;
     operation::cluster_servers("upgrade", &session.inventory()?, &cluster)?;
     if args.finish {

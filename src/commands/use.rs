@@ -52,7 +52,7 @@ fn syntax() -> Syntax {
         )
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     session.current_cluster = match args {
         Args::Namespace { namespace } => {
             session.use_namespace(Some(namespace));

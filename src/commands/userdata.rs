@@ -79,7 +79,7 @@ struct Script<'a> {
     pair: PairArguments,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let token = read_token(&args.token).map_err(|error| refusal(error.to_string()))?;
     let (cluster, inventory, observed) = observe_cluster(session, &args.of, "userdata").await?;
     check_token(&inventory, &observed, &cluster, &token, &args.pair)?;

@@ -27,7 +27,7 @@ impl Advice {
         (!self.is_empty()).then(|| self.to_string())
     }
 
-    pub fn into_lines(self) -> Vec<Line> {
+    pub(crate) fn into_lines(self) -> Vec<Line> {
         self.lines
     }
 }

@@ -29,7 +29,7 @@ impl<T: Into<String>> From<T> for State {
 
 /// A kind of change that a command has made or begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Change {
+pub(crate) enum Change {
     /// The steps of a plan have begun.
     Steps,
     /// A request that can change a cluster was sent.
@@ -58,25 +58,25 @@ tokio::task_local! {
 }
 
 /// Runs a command, which starts without changes.
-pub fn track_changes<T>(command: impl Future<Output = T>) -> impl Future<Output = T> {
+pub(crate) fn track_changes<T>(command: impl Future<Output = T>) -> impl Future<Output = T> {
     // A command's future is large, and the box keeps its copies off the stack.
     CHANGES.scope(RefCell::default(), Box::pin(command))
 }
 
 /// Records a change. Call it before the change begins, because Ctrl-C can end a command at any `await`.
-pub fn note(change: Change) {
+pub(crate) fn note(change: Change) {
     let _ = CHANGES.try_with(|changes| *changes.borrow_mut().entry(change).or_default() += 1);
 }
 
 /// Takes back one call of [`note`], because a reply has proved that it had no effect.
-pub fn retract(change: Change) {
+pub(crate) fn retract(change: Change) {
     let _ = CHANGES.try_with(|changes| {
         changes.borrow_mut().entry(change).and_modify(|count| *count = count.saturating_sub(1));
     });
 }
 
 /// Returns the changes of the running command.
-pub fn recorded() -> Vec<Change> {
+pub(crate) fn recorded() -> Vec<Change> {
     let recorded_changes = CHANGES.try_with(|changes| {
         changes.borrow().iter().filter(|(_, count)| **count > 0).map(|(change, _)| *change).collect()
     });
@@ -84,7 +84,7 @@ pub fn recorded() -> Vec<Change> {
 }
 
 /// Replaces an error's "nothing changed" with the changes that the running command has made.
-pub fn with_changes(error: &CommandError) -> CommandError {
+pub(crate) fn with_changes(error: &CommandError) -> CommandError {
     let rest = match &error.now {
         Some(State::Unchanged) => String::new(),
         Some(State::UnchangedAnd(fact)) => format!("; {fact}"),

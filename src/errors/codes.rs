@@ -43,7 +43,7 @@ impl Code {
 }
 
 /// Looks up an id written as `DKC-E0810`, `E0810`, `0810` or `810`.
-pub fn find(word: &str) -> Option<&'static Code> {
+pub(crate) fn find(word: &str) -> Option<&'static Code> {
     let upper = word.to_ascii_uppercase();
     let digits = upper.strip_prefix("DKC-").unwrap_or(&upper);
     let number: u16 = digits.strip_prefix('E').unwrap_or(digits).parse().ok()?;
@@ -70,10 +70,10 @@ macro_rules! number {
 /// Defines a static for each row and collects all of them in `ALL`.
 macro_rules! codes {
     ($($name:ident = $number:tt, $exit:ident, $english:literal, $japanese:literal;)+) => {
-        $(pub static $name: Code =
+        $(pub(crate) static $name: Code =
             Code { number: number!($name, $number), exit: Exit::$exit, english: $english, japanese: $japanese };)+
         /// All error ids.
-        pub static ALL: &[&Code] = &[$(&$name),+];
+        pub(crate) static ALL: &[&Code] = &[$(&$name),+];
     };
 }
 

@@ -6,7 +6,7 @@
 mod advice;
 mod archive;
 pub(crate) mod changes;
-pub mod codes;
+pub(crate) mod codes;
 mod language;
 pub(crate) mod remedy;
 
@@ -17,10 +17,10 @@ use dkc_inventory::planning::PlanRefusals;
 use dkc_inventory::problem::{Problem, ProblemKind};
 use dkc_inventory::yaml::YamlError;
 
-pub use advice::Advice;
-pub use changes::State;
-pub use codes::Code;
-pub use language::Language;
+pub(crate) use advice::Advice;
+pub(crate) use changes::State;
+pub(crate) use codes::Code;
+pub(crate) use language::Language;
 
 /// The exit statuses of `dkc`. They are part of the contract with scripts and never change their meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -113,7 +113,7 @@ impl Exit {
     }
 
     /// Describes the status in the given language, for `explain` and the book.
-    pub fn meaning_in(self, language: Language) -> &'static str {
+    pub(crate) fn meaning_in(self, language: Language) -> &'static str {
         match language {
             Language::English => self.meaning(),
             Language::Japanese => self.japanese(),

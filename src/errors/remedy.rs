@@ -9,37 +9,37 @@ use dkc_inventory::remedy::{self, Remedy};
 use super::{Advice, CommandError, Exit, codes};
 
 /// Declares [`Remedy::Repeat`].
-pub fn repeat(text: impl Into<String>) -> Advice {
+pub(crate) fn repeat(text: impl Into<String>) -> Advice {
     Remedy::Repeat.described(text).into()
 }
 
 /// Declares [`Remedy::Add`].
-pub fn add(words: &[&str], text: impl Into<String>) -> Advice {
+pub(crate) fn add(words: &[&str], text: impl Into<String>) -> Advice {
     Remedy::Add(words.iter().map(ToString::to_string).collect()).described(text).into()
 }
 
 /// Declares [`Remedy::Set`].
-pub fn set(option: &'static str, value: impl ToString, text: impl Into<String>) -> Advice {
+pub(crate) fn set(option: &'static str, value: impl ToString, text: impl Into<String>) -> Advice {
     Remedy::Set(option, value.to_string()).described(text).into()
 }
 
 /// Declares [`Remedy::Omit`].
-pub fn omit(flag: &'static str, text: impl Into<String>) -> Advice {
+pub(crate) fn omit(flag: &'static str, text: impl Into<String>) -> Advice {
     Remedy::Omit(flag).described(text).into()
 }
 
 /// Declares [`Remedy::Replace`].
-pub fn replace(word: &str, candidates: impl IntoIterator<Item = impl ToString>) -> Advice {
+pub(crate) fn replace(word: &str, candidates: impl IntoIterator<Item = impl ToString>) -> Advice {
     remedy::Advice::did_you_mean(word, candidates.into_iter().map(|name| name.to_string()).collect()).into()
 }
 
 /// Declares [`Remedy::Run`].
-pub fn run(command: impl Into<String>, text: impl Into<String>) -> Advice {
+pub(crate) fn run(command: impl Into<String>, text: impl Into<String>) -> Advice {
     Remedy::Run(command.into()).described(text).into()
 }
 
 /// Declares [`Remedy::OnSpareHost`].
-pub fn on_spare_host(command: impl Into<String>) -> Advice {
+pub(crate) fn on_spare_host(command: impl Into<String>) -> Advice {
     Remedy::OnSpareHost.described(command).into()
 }
 
@@ -60,12 +60,16 @@ pub(crate) fn with_backup_location(mut error: CommandError, option: &str) -> Com
 }
 
 /// Offers the known names that resemble an unknown one, and the command that lists them all.
-pub fn similar_names(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Advice {
+pub(crate) fn similar_names(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Advice {
     unknown_name_advice(word, known, noun).into_iter().collect()
 }
 
 /// Returns a command that helps with any error of this kind. `command` names the failed command.
-pub fn fallback(error: &CommandError, command: Option<String>, cluster: Option<&ClusterName>) -> String {
+pub(crate) fn fallback(
+    error: &CommandError,
+    command: Option<String>,
+    cluster: Option<&ClusterName>,
+) -> String {
     match (command, cluster) {
         (Some(_), Some(cluster)) if error.code == &codes::NO_CLUSTER_NAMED => {
             format!("use cluster {cluster}")

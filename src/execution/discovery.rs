@@ -19,7 +19,7 @@ use dkc_inventory::enrolled::unknown_slaves;
 use dkc_inventory::model::{Host, Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
 use records::RecordedHosts;
-pub use records::{is_free_name, read_records};
+pub(crate) use records::{is_free_name, read_records};
 
 use crate::errors::CommandError;
 use crate::execution::operation;
@@ -34,7 +34,7 @@ const ROUNDS_MAX: usize = 8;
 const RECORDS_MAX: usize = 3;
 
 /// Where a discovery starts and how far it goes.
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     /// The inventory, with the hosts of `named` and `also` added.
     pub inventory: Inventory,
     /// The hosts that the operator named. Every node on them counts.
@@ -48,14 +48,14 @@ pub struct Search<'a> {
 }
 
 /// The result of a discovery.
-pub struct Discovery {
+pub(crate) struct Discovery {
     /// The inventory on disk.
     pub saved: Inventory,
     /// The answers, with the logins that reached the hosts.
     pub fetch: Fetch,
 }
 
-pub async fn discover(session: &mut Session, search: Search<'_>) -> Result<Discovery, CommandError> {
+pub(crate) async fn discover(session: &mut Session, search: Search<'_>) -> Result<Discovery, CommandError> {
     let (mut logins, mut known) = (search.inventory.clone(), search.inventory.clone());
     let mut next: BTreeSet<HostAddress> = search.named.union(&search.also).cloned().gather();
     let (mut answers, mut rounds) = (ObservedState::default(), 0);
@@ -204,7 +204,10 @@ impl Search<'_> {
 
 /// Returns the SSH settings to try on a discovered host. They are copied from the first registered remote
 /// host in `hosts`. If there is no such host, the defaults are used.
-pub fn default_login<'a>(inventory: &Inventory, mut hosts: impl Iterator<Item = &'a HostAddress>) -> Host {
+pub(crate) fn default_login<'a>(
+    inventory: &Inventory,
+    mut hosts: impl Iterator<Item = &'a HostAddress>,
+) -> Host {
     let like = hosts.find_map(|host| inventory.hosts.get(host).filter(|host| !host.local));
     let mut like = like.cloned().unwrap_or_else(Host::with_defaults);
     like.data_dir.take_if(|dir| edit::is_default_data_dir(dir));

@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 const QUIET_FAILURES: u32 = 10;
 
 /// A client that retries every request until a server answers it or the operator interrupts.
-pub struct FeedClient<'s> {
+pub(crate) struct FeedClient<'s> {
     session: &'s Session,
     cluster: &'s ClusterName,
     client: Option<ControlClient>,
@@ -35,19 +35,19 @@ pub struct FeedClient<'s> {
 
 /// A position in the feed, with the history that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     pub position: FeedPosition,
     /// `None` if the position was saved without a history. It is then accepted in any history.
     pub history: Option<FeedHistoryId>,
 }
 
 impl Checkpoint {
-    pub fn to_word(&self) -> String {
+    pub(crate) fn to_word(&self) -> String {
         let history = self.history.map(|id| format!(".{}", id.to_word()));
         self.position.to_word() + &history.unwrap_or_default()
     }
 
-    pub fn of_word(word: &str) -> Option<Checkpoint> {
+    pub(crate) fn of_word(word: &str) -> Option<Checkpoint> {
         let (position, history) = match word.split_once('.') {
             Some((position, history)) => (position, Some(FeedHistoryId::of_word(history)?)),
             None => (word, None),
@@ -57,7 +57,7 @@ impl Checkpoint {
 }
 
 /// A new marker.
-pub struct NewMarker {
+pub(crate) struct NewMarker {
     pub marker: Marker,
     pub history: Option<FeedHistoryId>,
     /// The time to wait for the next marker.
@@ -65,9 +65,9 @@ pub struct NewMarker {
 }
 
 /// The changes between two positions, page by page, and the history that the cluster must have.
-pub struct Pages(Option<ChangesRequest>, Option<FeedHistoryId>);
+pub(crate) struct Pages(Option<ChangesRequest>, Option<FeedHistoryId>);
 
-pub enum Page {
+pub(crate) enum Page {
     /// Changes that come after the first position.
     Changes(Vec<EntryChanges>),
     End,
@@ -76,7 +76,7 @@ pub enum Page {
 }
 
 impl Pages {
-    pub fn between(from: &Checkpoint, to: &Checkpoint, namespace: Option<&Namespace>) -> Pages {
+    pub(crate) fn between(from: &Checkpoint, to: &Checkpoint, namespace: Option<&Namespace>) -> Pages {
         let request = ChangesRequest {
             from: from.position.clone(),
             to: to.position.clone(),
@@ -96,16 +96,16 @@ impl Pages {
 }
 
 impl<'s> FeedClient<'s> {
-    pub fn new(session: &'s Session, cluster: &'s ClusterName) -> FeedClient<'s> {
+    pub(crate) fn new(session: &'s Session, cluster: &'s ClusterName) -> FeedClient<'s> {
         FeedClient { session, cluster, client: None, next_server: 0, cluster_id: None }
     }
 
     /// Returns the id of the cluster that gave the last reply.
-    pub fn cluster_id(&self) -> Option<ClusterId> {
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id
     }
 
-    pub async fn mark(&mut self, report: Option<ConsumerReport>) -> Result<NewMarker, CommandError> {
+    pub(crate) async fn mark(&mut self, report: Option<ConsumerReport>) -> Result<NewMarker, CommandError> {
         match self.request(&FeedRequest::Mark(report), None).await? {
             (FeedReply::Marker(marker, pause_ms), history) => {
                 Ok(NewMarker { marker, history, interval: marker_interval(pause_ms) })
@@ -115,7 +115,11 @@ impl<'s> FeedClient<'s> {
     }
 
     /// Returns the next page. The caller must check the changes that it needs for a `gap_cause`.
-    pub async fn next_page(&mut self, pages: &mut Pages, form: ChangeForm) -> Result<Page, CommandError> {
+    pub(crate) async fn next_page(
+        &mut self,
+        pages: &mut Pages,
+        form: ChangeForm,
+    ) -> Result<Page, CommandError> {
         let Some(request) = pages.0.clone() else { return Ok(Page::End) };
         let from = request.from.clone();
         if !request.to.is_at_least(&from) {
@@ -174,7 +178,7 @@ impl<'s> FeedClient<'s> {
 
     /// Makes one attempt. The inner error says why no reply came. The inventory is read again for every
     /// connection, because servers may have been replaced.
-    pub async fn request_once(
+    pub(crate) async fn request_once(
         &mut self,
         request: &ControlRequest,
     ) -> Result<Result<ControlReply, String>, CommandError> {

@@ -18,7 +18,7 @@ const FIND: &str =
 const END_PROCESS: &str = include_str!("scripts/end_process.sh");
 const MOVE: &str = include_str!("scripts/move_slave.sh");
 
-pub struct Process {
+pub(crate) struct Process {
     pid: String,
     /// The service manager that runs the process, or `None` if it was started by hand.
     manager: Option<ServiceManager>,
@@ -36,7 +36,7 @@ async fn run_script(
 }
 
 /// Finds the running process of the slave with this UUID on the host.
-pub async fn process(
+pub(crate) async fn process(
     host: &Host,
     node: &NodeName,
     identity: NodeUuid,
@@ -54,7 +54,7 @@ pub async fn process(
 }
 
 /// Moves the slave's directory from `from` into the host's data directory `root`. The slave must be stopped.
-pub async fn move_to_root(
+pub(crate) async fn move_to_root(
     host: &Host,
     node: &NodeName,
     identity: NodeUuid,
@@ -68,7 +68,7 @@ pub async fn move_to_root(
 
 /// Looks up a slave that joined with a token and is not in the inventory. Each cluster numbers such slaves
 /// independently, so only the current cluster is searched.
-pub async fn find(
+pub(crate) async fn find(
     session: &mut Session,
     id: SlaveId,
 ) -> Result<Option<(NodeName, JoinedSlave)>, CommandError> {
@@ -86,7 +86,11 @@ pub async fn find(
     Ok(slave.map(|slave| (NodeName::Slave(name, id), slave)))
 }
 
-pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Result<(), CommandError> {
+pub(crate) async fn stop(
+    session: &Session,
+    node: &NodeName,
+    slave: &JoinedSlave,
+) -> Result<(), CommandError> {
     let (inventory, JoinedSlave { id, cluster, .. }) = (session.inventory()?, slave);
     let refused = |message: String, next: String| {
         CommandError::unchanged(&codes::REFUSED, format!("stop: slave {id} {message}"))

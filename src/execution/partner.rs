@@ -18,7 +18,7 @@ use crate::hosts::observe::Scope;
 
 /// Observes a cluster's servers, and the servers and slaves of its partner if it has one. A silent cluster
 /// cannot name its partner, so the servers of all other clusters are observed then.
-pub async fn observe_pair(
+pub(crate) async fn observe_pair(
     session: &mut Session,
     verb: &str,
     cluster: &ClusterName,
@@ -47,7 +47,7 @@ pub async fn observe_pair(
 
 /// Returns the hosts of a cluster's nodes that have not been asked yet. The facts of a host cover the nodes
 /// of all clusters, and a silent host would only cost another timeout.
-pub fn unobserved_hosts(
+pub(crate) fn unobserved_hosts(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
@@ -58,7 +58,7 @@ pub fn unobserved_hosts(
 
 /// Observes `hosts` for an edit that adds or removes slaves. If any are `retired`, it also observes the
 /// cluster's partner, which must revoke them too.
-pub async fn observe_for_slaves(
+pub(crate) async fn observe_for_slaves(
     session: &mut Session,
     verb: &str,
     name: &ClusterName,
@@ -82,7 +82,10 @@ pub async fn observe_for_slaves(
 /// Warns before `recover` replaces a cluster that has a standby or a primary. The damaged cluster has no
 /// quorum and cannot report its partner, so this function asks all other clusters whether they are paired
 /// with it.
-pub async fn warn_before_recovery(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
+pub(crate) async fn warn_before_recovery(
+    session: &mut Session,
+    cluster: &ClusterName,
+) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let id = inventory.clusters.get(cluster).map(|known| known.id);
     let others = inventory.clusters.iter().filter(|(name, other)| *name != cluster && other.founded);

@@ -20,7 +20,7 @@ const PASSPHRASE_MAX_BYTES: usize = 4096;
 const LENGTH_MIN: usize = 15;
 
 /// Refuses a new passphrase that is too short to protect a key.
-pub fn check_length(secret: &Secret) -> Result<(), CommandError> {
+pub(crate) fn check_length(secret: &Secret) -> Result<(), CommandError> {
     match secret.reveal().chars().count() {
         LENGTH_MIN.. => Ok(()),
         length => {
@@ -33,13 +33,13 @@ pub fn check_length(secret: &Secret) -> Result<(), CommandError> {
 }
 
 /// Reads a new passphrase for encryption, from the file or by asking twice.
-pub fn new(session: &Session, file: Option<&Path>) -> Result<Secret, CommandError> {
+pub(crate) fn new(session: &Session, file: Option<&Path>) -> Result<Secret, CommandError> {
     file.map_or_else(|| prompt(session, true), from_file)
 }
 
 /// Reads a passphrase for decryption, from the file or by asking. Returns all candidates to try, because a
 /// file can have two interpretations (see [`from_file_to_open`]).
-pub fn known(session: &Session, file: Option<&Path>) -> Result<Vec<Secret>, CommandError> {
+pub(crate) fn known(session: &Session, file: Option<&Path>) -> Result<Vec<Secret>, CommandError> {
     file.map_or_else(|| Ok(vec![prompt(session, false)?]), from_file_to_open)
 }
 

@@ -23,12 +23,12 @@ use crate::words::syntax::Context;
 use crate::words::target::Resolver;
 
 /// Default of `--timeout`. A host that does not reply within this time is shown as `unknown`.
-pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
 /// A function that reads and runs commands, from the prompt or standard input, until the operator leaves. It
 /// is passed as a value because commands such as `playground` open their own prompt, but must not import the
 /// `repl` module above them.
-pub type CommandLoop = for<'a> fn(&'a mut Session) -> Pin<Box<dyn Future<Output = Exit> + 'a>>;
+pub(crate) type CommandLoop = for<'a> fn(&'a mut Session) -> Pin<Box<dyn Future<Output = Exit> + 'a>>;
 
 /// The cluster and namespace on which the commands of a data prompt operate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -239,7 +239,7 @@ impl Session {
     }
 
     /// Prints a note if the result is empty. Scripts do not get the note, because they may count lines.
-    pub fn say_nothing_found(&self, is_empty: bool) {
+    pub(crate) fn say_nothing_found(&self, is_empty: bool) {
         if is_empty && self.is_interactive {
             self.ui.say("nothing to show");
         }
@@ -348,7 +348,7 @@ impl Session {
     }
 
     /// Returns the configuration group that the command names, or else the command's cluster.
-    pub fn config_target(&self, config_args: &ConfigOrCluster) -> Result<ConfigTarget, CommandError> {
+    pub(crate) fn config_target(&self, config_args: &ConfigOrCluster) -> Result<ConfigTarget, CommandError> {
         match &config_args.name {
             Some(name) => self.config_named(name),
             None => Ok(ConfigTarget::Cluster(self.cluster_name(config_args.cluster.as_ref())?)),
@@ -357,7 +357,7 @@ impl Session {
 
     /// Resolves a name to a configuration group, or to a cluster if only a cluster has that name. Existing
     /// scripts pass `-n CLUSTER`.
-    pub fn config_named(&self, name: &ConfigName) -> Result<ConfigTarget, CommandError> {
+    pub(crate) fn config_named(&self, name: &ConfigName) -> Result<ConfigTarget, CommandError> {
         let inventory = self.inventory()?;
         let cluster = inventory.clusters.keys().find(|cluster| cluster.as_str() == name.as_str());
         Ok(match cluster.filter(|_| !inventory.configs.contains_key(name)) {
@@ -367,7 +367,7 @@ impl Session {
     }
 
     /// Renders a plan at this line's level of detail.
-    pub fn plan_text(&self, plan: &Plan) -> String {
+    pub(crate) fn plan_text(&self, plan: &Plan) -> String {
         self.plan_text_with(&self.ui.host_names(), plan)
     }
 
@@ -386,7 +386,7 @@ impl Session {
 
     /// Returns the terminal's size if output should be shortened to fit it. That is the case in an
     /// interactive session without `--long` or `-o`.
-    pub fn brief_screen(&self) -> Option<Screen> {
+    pub(crate) fn brief_screen(&self) -> Option<Screen> {
         self.ui.screen().filter(|_| self.is_on_screen() && !self.settings.long)
     }
 
@@ -407,7 +407,7 @@ impl Session {
 
     /// Asks the operator to type `word` before an operation that loses data. `--confirm WORD` confirms
     /// without asking, but `--yes` does not.
-    pub fn confirm_word(&self, question: &str, word: &str) -> Result<(), CommandError> {
+    pub(crate) fn confirm_word(&self, question: &str, word: &str) -> Result<(), CommandError> {
         match &self.settings.confirm {
             Some(given) if given == word => Ok(()),
             Some(given) => Err(CommandError::unchanged(

@@ -14,7 +14,7 @@ use crate::execution::session::Session;
 use crate::hosts::observe;
 
 #[derive(Default)]
-pub struct StoredNamespaces {
+pub(crate) struct StoredNamespaces {
     pub names: BTreeSet<Namespace>,
     /// The number of servers that are down or refuse the request. Their namespaces may be missing.
     pub silent: usize,
@@ -22,7 +22,7 @@ pub struct StoredNamespaces {
 
 impl StoredNamespaces {
     /// Asks every server, because a one-slot namespace exists only in one tablet.
-    pub async fn query(
+    pub(crate) async fn query(
         session: &Session,
         inventory: &Inventory,
         cluster: &ClusterName,
@@ -50,7 +50,7 @@ impl StoredNamespaces {
 }
 
 /// Returns the record of twins from the first server that answers.
-pub async fn layout_record(
+pub(crate) async fn layout_record(
     session: &Session,
     inventory: &Inventory,
     cluster: &ClusterName,

@@ -23,7 +23,7 @@ use crate::words::arguments::LINE_MAX_BYTES;
 const BATCH_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Where the commands of a batch come from.
-pub enum Source {
+pub(crate) enum Source {
     File(PathBuf),
     Standard,
     Text(String),
@@ -64,7 +64,7 @@ impl Source {
 type Part = Result<String, NotText>;
 
 /// Runs a batch to its end or to the first command that fails.
-pub async fn run(session: &mut Session, source: Source) -> Exit {
+pub(crate) async fn run(session: &mut Session, source: Source) -> Exit {
     let pipe = if matches!(source, Source::Standard) { pipe::Pipe::of_standard_input() } else { None };
     let result = match pipe {
         Some(pipe) => run_piped(session, &source, pipe).await,
@@ -140,7 +140,7 @@ fn first_syntax_error<'s>(all: &'s [Statement], context: &Context) -> Option<(&'
 
 /// One command of a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Statement {
+pub(crate) struct Statement {
     /// The number of the line on which the command begins, counting from 1.
     pub line: usize,
     pub words: Result<Vec<String>, CommandError>,
@@ -149,7 +149,7 @@ pub struct Statement {
 }
 
 /// Returns the full form of a line's words, or `None` if they are no valid command.
-pub type FullForm<'f> = &'f dyn Fn(&[String]) -> Option<Vec<String>>;
+pub(crate) type FullForm<'f> = &'f dyn Fn(&[String]) -> Option<Vec<String>>;
 
 fn statements_of_part(part: &Part, has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
     match part {
@@ -167,7 +167,7 @@ fn bad_line(line: usize, reason: String) -> Statement {
 
 /// Splits a text into commands. A trailing `\` or an open quote continues a command on the next line, and `#`
 /// begins a comment. With `has_semicolons`, `;` also separates commands.
-pub fn statements(all: &str, has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
+pub(crate) fn statements(all: &str, has_semicolons: bool, full_form: FullForm<'_>) -> Vec<Statement> {
     let mut found = Vec::new();
     let (mut pending, mut scan, mut first_line) = (String::new(), Scan::default(), 1);
     for (index, line) in all.split('\n').enumerate() {
@@ -210,7 +210,7 @@ fn statements_of(line: usize, text: &str, has_semicolons: bool, full_form: FullF
 
 /// Splits a line into words as a POSIX shell does, dropping comments. Outside quotes, Unicode spaces such as
 /// the no-break space also separate words.
-pub fn split(line: &str, full_form: FullForm<'_>) -> Result<Vec<String>, CommandError> {
+pub(crate) fn split(line: &str, full_form: FullForm<'_>) -> Result<Vec<String>, CommandError> {
     let mut scan = Scan::default();
     let spaced = |c: char| {
         let is_between = scan.quote.is_none() && !scan.is_escaped && saved_text::is_like_space(c);
@@ -227,7 +227,7 @@ pub fn split(line: &str, full_form: FullForm<'_>) -> Result<Vec<String>, Command
 }
 
 /// Returns whether the last command continues on the next line.
-pub fn is_continued(text: &str) -> bool {
+pub(crate) fn is_continued(text: &str) -> bool {
     let scan = Scan::from_text(text);
     scan.ends_in_backslash || scan.quote.is_some()
 }
@@ -237,13 +237,13 @@ fn is_quote_open(text: &str) -> bool {
 }
 
 /// Returns whether a word begins with an unquoted `>`.
-pub fn has_arrow(text: &str) -> bool {
+pub(crate) fn has_arrow(text: &str) -> bool {
     Scan::from_text(text).has_arrow
 }
 
 /// Returns the byte offset of the first unquoted `|` that begins a word. Inside a word it may be part of a
 /// value or a pattern.
-pub fn pipe_offset(text: &str) -> Option<usize> {
+pub(crate) fn pipe_offset(text: &str) -> Option<usize> {
     let mut scan = Scan::default();
     text.char_indices().find_map(|(at, c)| {
         let is_pipe = c == '|' && scan.is_word_begin && !scan.is_comment;
@@ -253,7 +253,7 @@ pub fn pipe_offset(text: &str) -> Option<usize> {
 }
 
 /// Returns the byte ranges of the words, with their quotes.
-pub fn word_spans(text: &str) -> Vec<Range<usize>> {
+pub(crate) fn word_spans(text: &str) -> Vec<Range<usize>> {
     let (mut scan, mut spans) = (Scan::default(), Vec::<Range<usize>>::new());
     for (at, c) in text.char_indices() {
         let is_between = scan.quote.is_none() && !scan.is_escaped && c.is_whitespace();
@@ -268,7 +268,7 @@ pub fn word_spans(text: &str) -> Vec<Range<usize>> {
 }
 
 /// Returns the byte offset of the last word, which extends to the end of the text.
-pub fn last_word_begin(text: &str) -> usize {
+pub(crate) fn last_word_begin(text: &str) -> usize {
     let (mut scan, mut begin) = (Scan::default(), 0);
     for (at, c) in text.char_indices() {
         let is_between = scan.quote.is_none() && !scan.is_escaped && c.is_whitespace();
@@ -281,13 +281,13 @@ pub fn last_word_begin(text: &str) -> usize {
 }
 
 /// Removes the quotes from a word that is still being typed and may lack its closing quote.
-pub fn unquote(word: &str) -> String {
+pub(crate) fn unquote(word: &str) -> String {
     let closing = Scan::from_text(word).quote.map(String::from).unwrap_or_default();
     let completed = shlex::split(&format!("{word}{closing}")).and_then(|words| words.into_iter().next());
     completed.unwrap_or_else(|| word.to_owned())
 }
 
-pub fn split_at_semicolons(text: &str) -> Vec<String> {
+pub(crate) fn split_at_semicolons(text: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut scan = Scan::default();
     for c in text.chars() {
@@ -363,7 +363,7 @@ impl Scan {
 mod tests {
     use super::*;
 
-    pub fn read(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
+    pub(crate) fn read(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
         statements_of_part(&saved_text::decode(bytes), has_semicolons, &|words| {
             grammar::read(words, &Context::default()).ok()?.pop()
         })

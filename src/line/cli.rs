@@ -159,7 +159,7 @@ fn option_values<'w>(words: &'w [String], long: &str, short: Option<&str>) -> Ve
 }
 
 /// Returns the output format given with `-o`, so that a syntax error can be printed in that format too.
-pub fn asked_output(words: &[String]) -> Option<Format> {
+pub(crate) fn asked_output(words: &[String]) -> Option<Format> {
     let names = option_values(words, "--output", Some("-o")).into_iter().rev();
     names
         .map(|name| name.strip_prefix('=').unwrap_or(name))
@@ -178,7 +178,7 @@ pub(crate) fn is_strict_by_variable() -> bool {
 }
 
 /// Returns the directory given with `--inventory`, even if the line is invalid.
-pub fn asked_inventory(words: &[String]) -> Option<&str> {
+pub(crate) fn asked_inventory(words: &[String]) -> Option<&str> {
     option_values(words, "--inventory", None).pop()
 }
 

@@ -18,7 +18,7 @@ const PASSWORDS: [&str; 3] = ["DKC_PASSWORD", "REDISCLI_AUTH", "VALKEYCLI_AUTH"]
 
 /// Restarts the program in this process if a variable needs trimming. Changing the environment in place
 /// would be unsafe. If the restart fails, the program continues with the variables as they are.
-pub fn trim_variables() {
+pub(crate) fn trim_variables() {
     let changes: Vec<(OsString, String)> = std::env::vars_os()
         .filter_map(|(name, value)| trimmed(&name, &value).map(|value| (name, value.to_owned())))
         .collect();

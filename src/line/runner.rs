@@ -8,7 +8,7 @@
 //!
 //! *Invariant:* a command that does not support `--dry-run` never starts when that flag is set.
 
-pub mod redact;
+pub(crate) mod redact;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,7 +31,7 @@ const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs one line and returns its exit status, or `None` for `quit`. An interactive session shows the full
 /// form of a line that was typed in another.
-pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit> {
+pub(crate) async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit> {
     let reading = match grammar::interpret(&words, &session.context()) {
         Ok(reading) => reading,
         Err(error) => {
@@ -66,14 +66,14 @@ pub async fn run_words(session: &mut Session, words: Vec<String>) -> Option<Exit
 }
 
 /// Prints what the operator should know about the way in which a line was read.
-pub fn print_remarks(ui: &Ui, reading: &grammar::Reading) {
+pub(crate) fn print_remarks(ui: &Ui, reading: &grammar::Reading) {
     reading.warnings.iter().for_each(|warning| ui.warn(warning));
     reading.notes.iter().for_each(|note| ui.say(&format!("note: {note}")));
 }
 
 /// Returns the index and the error of the first line that is invalid for every possible inventory. Lines
 /// after `quit` are not checked, because they never run.
-pub fn first_invalid<'w>(
+pub(crate) fn first_invalid<'w>(
     lines: impl Iterator<Item = &'w [String]>,
     context: &Context,
 ) -> Option<(usize, CommandError)> {
@@ -82,7 +82,7 @@ pub fn first_invalid<'w>(
 }
 
 /// Runs one command, prints its error and records it in the audit log. `line` must already be redacted.
-pub async fn run_command(session: &mut Session, command: (Command, Mentions), line: String) -> Exit {
+pub(crate) async fn run_command(session: &mut Session, command: (Command, Mentions), line: String) -> Exit {
     changes::track_changes(run_and_report(session, command, line)).await
 }
 
@@ -232,7 +232,7 @@ fn append_audit_entry(session: &Session, line: &str, result: &Result<(), Command
 }
 
 /// Prints a result of the parser: help and version on standard output, anything else as a usage error.
-pub fn print_parser_result(ui: &Ui, error: clap::Error, output: Option<Format>) -> Exit {
+pub(crate) fn print_parser_result(ui: &Ui, error: clap::Error, output: Option<Format>) -> Exit {
     if !error.use_stderr() {
         ui.data(&error.render().to_string());
         return Exit::Done;
@@ -243,7 +243,7 @@ pub fn print_parser_result(ui: &Ui, error: clap::Error, output: Option<Format>) 
 }
 
 /// Installs handlers that report Ctrl-C and SIGTERM to `interrupt` instead of ending the process.
-pub fn listen_to_signals(interrupt: Interrupt) {
+pub(crate) fn listen_to_signals(interrupt: Interrupt) {
     use tokio::signal::unix::{SignalKind, signal};
     let (Ok(mut ctrl_c), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))

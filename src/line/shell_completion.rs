@@ -16,7 +16,7 @@ const INDEX_VARIABLE: &str = "_CLAP_COMPLETE_INDEX";
 const BASH_BREAKS: [&str; 2] = ["=", ":"];
 
 /// Returns false if this invocation is not a request for completions.
-pub fn answer() -> bool {
+pub(crate) fn answer() -> bool {
     // `clap_complete` removes the variable before it asks for the command.
     let shell = std::env::var(COMPLETE_VARIABLE).unwrap_or_default();
     let completing =

@@ -40,7 +40,7 @@ pub(super) struct Questions {
 impl Ui {
     /// Runs `prompt` with details on offer. If the operator answers `d`, the details are shown and the
     /// question is repeated.
-    pub fn offering<T>(&self, details: String, prompt: impl FnOnce() -> T) -> T {
+    pub(crate) fn offering<T>(&self, details: String, prompt: impl FnOnce() -> T) -> T {
         *self.inner.questions.details.lock() = Some(details);
         let answer = prompt();
         *self.inner.questions.details.lock() = None;
@@ -49,12 +49,12 @@ impl Ui {
 
     /// Cancels the questions of an interrupted command, and waits until its logins have released the
     /// terminal.
-    pub fn dismiss_questions(&self) {
+    pub(crate) fn dismiss_questions(&self) {
         self.inner.questions.are_dismissed.store(true, Ordering::Relaxed);
         drop(self.inner.questions.of_login.lock());
     }
 
-    pub fn allow_questions(&self) {
+    pub(crate) fn allow_questions(&self) {
         self.inner.questions.are_dismissed.store(false, Ordering::Relaxed);
     }
 
@@ -68,7 +68,7 @@ impl Ui {
     }
 
     /// Asks a question whose answer is no unless it is `y` or `yes`.
-    pub fn ask_yes(&self, question: &str) -> Answer {
+    pub(crate) fn ask_yes(&self, question: &str) -> Answer {
         if !self.is_terminal() {
             return self.ask_remote(question, None);
         }
@@ -76,7 +76,7 @@ impl Ui {
     }
 
     /// Asks a question whose default answer, on Return, is yes.
-    pub fn ask_yes_by_default(&self, question: &str) -> Answer {
+    pub(crate) fn ask_yes_by_default(&self, question: &str) -> Answer {
         if !self.is_terminal() {
             return Answer::NoTerminal;
         }
@@ -91,7 +91,7 @@ impl Ui {
     }
 
     /// Asks to type a word, for operations that cannot be undone.
-    pub fn ask_word(&self, question: &str, word: &str) -> Answer {
+    pub(crate) fn ask_word(&self, question: &str, word: &str) -> Answer {
         if !self.is_terminal() {
             return self.ask_remote(question, Some(word));
         }
@@ -102,7 +102,7 @@ impl Ui {
     }
 
     /// Asks for a secret without echo. `None`: no terminal, end of input, or Ctrl-C.
-    pub fn ask_secret(&self, prompt: &str) -> Option<Secret> {
+    pub(crate) fn ask_secret(&self, prompt: &str) -> Option<Secret> {
         if !self.is_terminal() {
             return None;
         }
@@ -145,7 +145,7 @@ impl Ui {
 
     /// Reads typed lines until Ctrl-D, or until the text exceeds `bytes_max`. Returns `None` on Ctrl-C or if
     /// the terminal is gone.
-    pub fn ask_text(&self, prompt: &str, bytes_max: u64) -> Option<Vec<u8>> {
+    pub(crate) fn ask_text(&self, prompt: &str, bytes_max: u64) -> Option<Vec<u8>> {
         self.say(prompt);
         let mut text = Vec::new();
         while text.len() as u64 <= bytes_max && self.wait_for_input() {

@@ -126,7 +126,7 @@ impl Ui {
     }
 
     /// Sets whether [`Ui::data`] may show long text in a pager.
-    pub fn set_paging(&self, is_paging: bool) {
+    pub(crate) fn set_paging(&self, is_paging: bool) {
         self.inner.is_paging.store(is_paging, Ordering::Relaxed);
     }
 
@@ -148,12 +148,12 @@ impl Ui {
     }
 
     /// Returns whether standard input is a terminal.
-    pub fn is_typed(&self) -> bool {
+    pub(crate) fn is_typed(&self) -> bool {
         self.inner.is_stdin_terminal
     }
 
     /// Returns whether full-screen mode is possible, which needs a terminal on standard input and output.
-    pub fn is_full_screen(&self) -> bool {
+    pub(crate) fn is_full_screen(&self) -> bool {
         self.inner.is_stdin_terminal && self.is_stdout_terminal()
     }
 
@@ -162,7 +162,7 @@ impl Ui {
         terminal_columns().filter(|_| self.is_stdout_terminal())
     }
 
-    pub fn has_color(&self) -> bool {
+    pub(crate) fn has_color(&self) -> bool {
         self.inner.has_color
     }
 
@@ -174,7 +174,7 @@ impl Ui {
     }
 
     /// Writes one line of data to standard output.
-    pub fn data_line(&self, line: &str) {
+    pub(crate) fn data_line(&self, line: &str) {
         self.data_bytes(format!("{line}\n").as_bytes());
     }
 
@@ -189,7 +189,7 @@ impl Ui {
 
     /// Writes bytes without adding anything. On a terminal it adds a missing final newline, because the
     /// prompt would otherwise overwrite the last line.
-    pub fn data_raw(&self, bytes: &[u8]) {
+    pub(crate) fn data_raw(&self, bytes: &[u8]) {
         self.data_bytes(bytes);
         if self.is_stdout_terminal() && !bytes.ends_with(b"\n") {
             self.write(b"\n");
@@ -217,12 +217,12 @@ impl Ui {
     }
 
     /// Returns whether the reader of standard output is gone.
-    pub fn is_output_closed(&self) -> bool {
+    pub(crate) fn is_output_closed(&self) -> bool {
         self.inner.stdout_failure.lock().is_some()
     }
 
     /// Clears the terminal before a refresh. Without a terminal, refreshes are appended.
-    pub fn redraw(&self) {
+    pub(crate) fn redraw(&self) {
         if self.is_stdout_terminal() {
             self.write(b"\x1b[H\x1b[2J\x1b[3J");
         }
@@ -282,7 +282,7 @@ impl Ui {
     }
 
     /// Colours the text if standard error is a terminal and colour is enabled.
-    pub fn paint(&self, code: &str, text: &str) -> String {
+    pub(crate) fn paint(&self, code: &str, text: &str) -> String {
         if self.inner.has_color { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
     }
 
@@ -307,7 +307,7 @@ impl Ui {
 }
 
 /// Columns of the terminal on standard output.
-pub fn terminal_columns() -> Option<u16> {
+pub(crate) fn terminal_columns() -> Option<u16> {
     terminal_size::terminal_size_of(std::io::stdout()).map(|(width, _)| width.0)
 }
 

@@ -8,7 +8,7 @@ const INDENT: &str = "         ";
 const COLUMNS_MIN: usize = 40;
 
 /// Returns the error's text in lines of at most `columns`, except for longer words and advice with quotes.
-pub fn error(error: &CommandError, columns: usize) -> String {
+pub(crate) fn error(error: &CommandError, columns: usize) -> String {
     let text = error.to_string();
     let advice = error.next.to_string().trim_end().lines().count();
     let first_advice = text.lines().count() - advice;
@@ -39,7 +39,7 @@ pub fn error(error: &CommandError, columns: usize) -> String {
 
 /// Makes the terminal wrap each line between words, by filling the rows with spaces. A copied line then has
 /// no line break, so a command in it still works. Quoted text counts as one word.
-pub fn prose(text: &str, columns: usize) -> String {
+pub(crate) fn prose(text: &str, columns: usize) -> String {
     let mut out = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
         let indent = (line.len() - line.trim_start_matches(' ').len() + 2).min(columns / 2);

@@ -9,10 +9,10 @@ use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName};
 
 /// The line that shows the applications.
-pub const LISTING: &str = "list apps";
+pub(crate) const LISTING: &str = "list apps";
 
 /// Returns the applications of all clusters.
-pub fn all(inventory: &Inventory) -> Vec<App> {
+pub(crate) fn all(inventory: &Inventory) -> Vec<App> {
     let pairs = inventory
         .slaves
         .values()
@@ -23,14 +23,14 @@ pub fn all(inventory: &Inventory) -> Vec<App> {
     apps.filter(|app| !app.pairs(inventory).is_empty()).collect()
 }
 
-pub fn name_of(namespace: &Namespace) -> &str {
+pub(crate) fn name_of(namespace: &Namespace) -> &str {
     let text = namespace.as_str();
     text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text)
 }
 
 /// Returns the applications that have or once had this name. If `cluster` has such an
 /// application, the applications of other clusters are left out.
-pub fn named(inventory: &Inventory, cluster: Option<&ClusterName>, word: &str) -> Vec<App> {
+pub(crate) fn named(inventory: &Inventory, cluster: Option<&ClusterName>, word: &str) -> Vec<App> {
     let forms =
         Vec::from_iter([word.to_owned(), format!("{{{word}}}")].iter().filter_map(|it| it.parse().ok()));
     let mut found = all(inventory);
@@ -43,14 +43,14 @@ pub fn named(inventory: &Inventory, cluster: Option<&ClusterName>, word: &str) -
     found
 }
 
-pub fn slaves_of(inventory: &Inventory, app: &App) -> Vec<NodeName> {
+pub(crate) fn slaves_of(inventory: &Inventory, app: &App) -> Vec<NodeName> {
     let ids: BTreeSet<_> = app.pairs(inventory).into_iter().map(|(id, _)| id).gather();
     ids.into_iter().map(|id| app.slave(id)).collect()
 }
 
 /// Returns the application that has the name of a namespace which no pair serves. `default` has none, because
 /// it is also the namespace of scripts.
-pub fn missed_by(inventory: &Inventory, cluster: &ClusterName, namespace: &Namespace) -> Option<App> {
+pub(crate) fn missed_by(inventory: &Inventory, cluster: &ClusterName, namespace: &Namespace) -> Option<App> {
     let serving = inventory.serving_namespace(cluster, namespace);
     if *namespace == Namespace::default() || inventory.pairs_of(cluster).any(|pair| pair.namespace == serving)
     {
@@ -61,7 +61,7 @@ pub fn missed_by(inventory: &Inventory, cluster: &ClusterName, namespace: &Names
 
 /// An application as tables, documents and the web page show it.
 #[derive(Debug, serde::Serialize)]
-pub struct Row {
+pub(crate) struct Row {
     pub application: String,
     pub cluster: ClusterName,
     pub namespace: Namespace,
@@ -72,7 +72,7 @@ pub struct Row {
     pub hosts: Vec<String>,
 }
 
-pub fn rows(inventory: &Inventory) -> Vec<Row> {
+pub(crate) fn rows(inventory: &Inventory) -> Vec<Row> {
     let row = |app: App| {
         let pairs = app.pairs(inventory);
         let parameters = inventory.clusters.get(&app.cluster).and_then(|it| inventory.parameters_of(it).ok());

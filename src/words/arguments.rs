@@ -10,9 +10,9 @@ use crate::ui::Format;
 use crate::words::target::Kind;
 
 /// Maximum length of a command line. The limit also quickly rejects a file that is not a list of commands.
-pub const LINE_MAX_BYTES: usize = 1024 * 1024;
+pub(crate) const LINE_MAX_BYTES: usize = 1024 * 1024;
 /// Help heading of the flags that every command accepts.
-pub const GLOBAL_OPTIONS_HEADING: &str = "Global options";
+pub(crate) const GLOBAL_OPTIONS_HEADING: &str = "Global options";
 
 /// The type of an argument that must not reach the audit log, a journal or the history file. A function that
 /// stores a value or a password takes this type, so that it cannot be called with a public argument.
@@ -22,7 +22,7 @@ pub struct SecretText(String);
 
 /// Says which values of an argument are secret, as in `#[arg(add = Secret::If(may_have_password))]`.
 #[derive(Debug, Clone, Copy)]
-pub enum Secret {
+pub(crate) enum Secret {
     /// The default for a [`SecretText`].
     Always,
     /// Only the values for which the function returns true.
@@ -38,7 +38,7 @@ impl clap::builder::ArgExt for Secret {}
 
 impl Secret {
     /// Returns `None` for a public argument.
-    pub fn of(argument: &clap::Arg) -> Option<Secret> {
+    pub(crate) fn of(argument: &clap::Arg) -> Option<Secret> {
         let has_secret_type = argument.get_value_parser().type_id() == std::any::TypeId::of::<SecretText>();
         argument.get::<Secret>().copied().or(has_secret_type.then_some(Secret::Always))
     }
@@ -103,7 +103,7 @@ pub struct Settings {
 }
 
 /// Parses a switch in its usual spellings, such as `on`, `true`, `1` and `no`.
-pub fn parse_switch(word: &str) -> Result<bool, String> {
+pub(crate) fn parse_switch(word: &str) -> Result<bool, String> {
     match word.to_lowercase().as_str() {
         "on" | "true" | "yes" | "1" => Ok(true),
         "off" | "false" | "no" | "0" => Ok(false),
@@ -114,7 +114,7 @@ pub fn parse_switch(word: &str) -> Result<bool, String> {
 impl Settings {
     /// Returns these settings overridden by a line's own flags. `--yes` and `--confirm` apply to one line
     /// only, unless the program was started with them.
-    pub fn overlaid(&self, line: &Settings) -> Settings {
+    pub(crate) fn overlaid(&self, line: &Settings) -> Settings {
         Settings {
             output: line.output.or(self.output),
             yes: line.yes || self.yes,
@@ -165,7 +165,7 @@ impl Noun {
 // have no doc comments, because clap would use those as the description of the verb.
 
 /// Name of the argument `-n`, for `mut_arg`.
-pub const CLUSTER: &str = "name";
+pub(crate) const CLUSTER: &str = "name";
 
 // An optional cluster name, which defaults to the cluster in use.
 #[derive(Debug, Clone, Args)]
@@ -219,7 +219,7 @@ pub struct NewClusterSettings {
 }
 
 /// Name of the argument `-n` of commands about configuration groups.
-pub const CONFIG: &str = "config";
+pub(crate) const CONFIG: &str = "config";
 
 /// A configuration group. Old scripts name a cluster instead, or nothing where there is only one.
 #[derive(Debug, Clone, Args)]
@@ -244,7 +244,7 @@ pub struct ConfigOrCluster {
 
 /// The target of a command that shows or changes parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ConfigTarget {
+pub(crate) enum ConfigTarget {
     /// A configuration group, and all clusters that are attached to it.
     Config(ConfigName),
     /// One cluster.
@@ -283,18 +283,18 @@ pub struct SlaveTarget {
 }
 
 /// Parses a size such as `64MiB` or `1.5GB`, or a plain number of bytes.
-pub fn parse_size(word: &str) -> Result<u64, String> {
+pub(crate) fn parse_size(word: &str) -> Result<u64, String> {
     units::parse_size(word).map_err(|error| error.to_string())
 }
 
 /// Parses a duration such as `5s`, `500ms`, `2m` or `1h 30m`, or a plain number of seconds.
-pub fn parse_duration(word: &str) -> Result<Duration, String> {
+pub(crate) fn parse_duration(word: &str) -> Result<Duration, String> {
     units::parse_unambiguous_time(word, Duration::from_secs(1)).map_err(|error| error.to_string())
 }
 
 /// Parses a key's time to live. Zero is refused: it means "never" in memcached, but here the key would expire
 /// at once.
-pub fn parse_time_to_live(word: &str) -> Result<Duration, String> {
+pub(crate) fn parse_time_to_live(word: &str) -> Result<Duration, String> {
     match parse_duration(word)? {
         time if time.as_millis() == 0 => Err("the key would expire at once; omit the time to keep it".into()),
         time => Ok(time),

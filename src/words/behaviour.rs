@@ -1,8 +1,8 @@
 //! Classifies commands for auditing, Ctrl-C, paging and `--dry-run`. Each verb declares its [`Behaviour`] in
 //! the table of verbs, or in a method of its arguments if the behaviour depends on them.
 
-pub use self::Behaviour::{Local, Nested, Paged, Read, Remote};
-pub use self::DryRunSupport::{DryRun, NoDryRun};
+pub(crate) use self::Behaviour::{Local, Nested, Paged, Read, Remote};
+pub(crate) use self::DryRunSupport::{DryRun, NoDryRun};
 
 /// The kind of change that a command makes. It decides whether the command is audited and how Ctrl-C acts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum Effect {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DryRunSupport {
+pub(crate) enum DryRunSupport {
     /// With `--dry-run`, the command writes nothing. If it would change something, it shows its plan.
     DryRun,
     /// The command would act at once, so the runner refuses `--dry-run`.
@@ -31,7 +31,7 @@ pub enum DryRunSupport {
 /// Do not choose a behaviour in a wildcard arm. A new subcommand could then escape the audit log, or make
 /// changes during a dry run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Behaviour {
+pub(crate) enum Behaviour {
     /// Like `Read(DryRun)`, but the command prints one text and ends, so the text may go through a pager.
     Paged,
     Read(DryRunSupport),
@@ -41,7 +41,7 @@ pub enum Behaviour {
 }
 
 impl Behaviour {
-    pub fn effect(self) -> Effect {
+    pub(crate) fn effect(self) -> Effect {
         match self {
             Paged | Read(_) => Effect::Read,
             Local(_) => Effect::Local,
@@ -50,7 +50,7 @@ impl Behaviour {
         }
     }
 
-    pub fn has_dry_run(self) -> bool {
+    pub(crate) fn has_dry_run(self) -> bool {
         matches!(self, Paged | Read(DryRun) | Local(DryRun) | Remote(DryRun) | Nested(DryRun))
     }
 }

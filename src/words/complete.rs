@@ -21,7 +21,7 @@ use crate::ui::numbers;
 use crate::words::applications;
 
 /// The environment variable with which an OS shell's completion script asks `dkc` for candidates.
-pub const COMPLETE_VARIABLE: &str = "DKC_COMPLETE";
+pub(crate) const COMPLETE_VARIABLE: &str = "DKC_COMPLETE";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Shell {
@@ -31,22 +31,22 @@ pub enum Shell {
 }
 
 /// Returns the visible subcommands of a command, and their aliases.
-pub fn subcommand_names(command: &clap::Command) -> impl Iterator<Item = &str> {
+pub(crate) fn subcommand_names(command: &clap::Command) -> impl Iterator<Item = &str> {
     let visible = command.get_subcommands().filter(|next| !next.is_hide_set());
     visible.flat_map(|next| std::iter::once(next.get_name()).chain(next.get_visible_aliases()))
 }
 
 /// Returns the subcommands that are most similar to a mistyped word.
-pub fn similar_subcommands(command: &clap::Command, word: &str) -> Vec<String> {
+pub(crate) fn similar_subcommands(command: &clap::Command, word: &str) -> Vec<String> {
     dkc_inventory::names::nearest(word, subcommand_names(command).map(str::to_owned))
 }
 
 /// A function that returns the keys with a given prefix.
-pub type KeySource = Arc<dyn Fn(&str) -> Vec<String> + Send + Sync>;
+pub(crate) type KeySource = Arc<dyn Fn(&str) -> Vec<String> + Send + Sync>;
 
 /// The places in which completion looks for names and keys.
 #[derive(Clone, Default)]
-pub struct Sources {
+pub(crate) struct Sources {
     /// The inventory's directory. If it is `None`, `DKC_INVENTORY` or the default directory applies.
     pub directory: Option<PathBuf>,
     /// The cluster's keys, which only the prompt has.
@@ -55,7 +55,7 @@ pub struct Sources {
 
 impl Sources {
     /// Loads the inventory. An unreadable one counts as empty.
-    pub fn inventory(&self) -> Inventory {
+    pub(crate) fn inventory(&self) -> Inventory {
         self.store().and_then(|store| store.load().ok()).unwrap_or_default()
     }
 
@@ -64,12 +64,12 @@ impl Sources {
         Store::choose(self.directory.clone().or_else(variable)).ok()
     }
 
-    pub fn keys_with_prefix(&self, prefix: &str) -> Vec<String> {
+    pub(crate) fn keys_with_prefix(&self, prefix: &str) -> Vec<String> {
         self.keys.as_ref().map(|find| find(prefix)).unwrap_or_default()
     }
 
     /// Makes every argument that has a [`Lookup`] complete from these sources.
-    pub fn attach_to(&self, command: clap::Command) -> clap::Command {
+    pub(crate) fn attach_to(&self, command: clap::Command) -> clap::Command {
         command.mut_args(|argument| self.attach(argument)).mut_subcommands(|next| self.attach_to(next))
     }
 
@@ -85,7 +85,7 @@ impl Sources {
 /// Says what an argument completes. `clap_complete` passes a completer only the typed word, so
 /// [`Sources::attach_to`] makes the completer from this mark.
 #[derive(Debug, Clone, Copy)]
-pub enum Lookup {
+pub(crate) enum Lookup {
     /// Names and their descriptions, which the function takes from the inventory.
     Names(fn(&Inventory) -> Vec<(String, String)>),
     /// The same, and `KEY=VALUE` for the parameters of a cluster.
@@ -118,28 +118,28 @@ impl Lookup {
     }
 }
 
-pub fn keys() -> Lookup {
+pub(crate) fn keys() -> Lookup {
     Lookup::Keys
 }
 
-pub fn hosts() -> Lookup {
+pub(crate) fn hosts() -> Lookup {
     Lookup::Names(list_hosts)
 }
 
-pub fn clusters() -> Lookup {
+pub(crate) fn clusters() -> Lookup {
     Lookup::Names(list_clusters)
 }
 
-pub fn configs() -> Lookup {
+pub(crate) fn configs() -> Lookup {
     Lookup::Names(list_configs)
 }
 
 /// Completes the value of a cluster's `--config`: a configuration group, or a parameter's `KEY=`.
-pub fn configs_and_parameters() -> Lookup {
+pub(crate) fn configs_and_parameters() -> Lookup {
     Lookup::NamesAndParameters(list_configs)
 }
 
-pub fn slaves() -> Lookup {
+pub(crate) fn slaves() -> Lookup {
     Lookup::Names(|inventory| {
         let text = |s: &dkc_inventory::model::Slave| {
             let host = s.host.as_ref().map_or_else(|| "this machine".to_owned(), |host| host.to_string());
@@ -149,12 +149,12 @@ pub fn slaves() -> Lookup {
     })
 }
 
-pub fn groups() -> Lookup {
+pub(crate) fn groups() -> Lookup {
     Lookup::Names(list_groups)
 }
 
 /// Completes the selectors `HOST`, `@GROUP`, `CLUSTER` and `CLUSTER/NO`.
-pub fn selectors() -> Lookup {
+pub(crate) fn selectors() -> Lookup {
     Lookup::Names(|inventory| {
         let groups = list_groups(inventory).into_iter().map(|(group, help)| (format!("@{group}"), help));
         let members = inventory.clusters.iter().flat_map(|(name, cluster)| {
@@ -173,7 +173,7 @@ pub fn selectors() -> Lookup {
 }
 
 /// Completes `KEY=VALUE` for the parameters of a cluster.
-pub fn parameters() -> Lookup {
+pub(crate) fn parameters() -> Lookup {
     Lookup::NamesAndParameters(|_| Vec::new())
 }
 
@@ -190,7 +190,7 @@ fn parameter_values(typed: &str) -> Option<Vec<CompletionCandidate>> {
 }
 
 /// Completes member numbers. The description lists the server with that number in each cluster.
-pub fn members() -> Lookup {
+pub(crate) fn members() -> Lookup {
     Lookup::Names(|inventory| {
         let mut servers = std::collections::BTreeMap::<_, Vec<String>>::new();
         for (name, cluster) in &inventory.clusters {
@@ -209,7 +209,7 @@ fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {
 
 /// Adds the completion of namespaces and backups to every argument that takes one. All arguments then
 /// complete from the default sources.
-pub fn with_stored_names(command: clap::Command) -> clap::Command {
+pub(crate) fn with_stored_names(command: clap::Command) -> clap::Command {
     let is_new_backup = command.get_name() == "create";
     let add = |argument: clap::Arg| match argument
         .get_value_names()
@@ -226,7 +226,7 @@ pub fn with_stored_names(command: clap::Command) -> clap::Command {
     command.mut_args(|argument| Sources::default().attach(add(argument))).mut_subcommands(with_stored_names)
 }
 
-pub fn list_applications(inventory: &Inventory) -> Vec<(String, String)> {
+pub(crate) fn list_applications(inventory: &Inventory) -> Vec<(String, String)> {
     let describe =
         |app: App| (applications::name_of(&app.namespace).into(), format!("application of {}", app.cluster));
     applications::all(inventory).into_iter().map(describe).collect()
@@ -252,7 +252,7 @@ fn backup_candidates(sources: &Sources) -> Vec<CompletionCandidate> {
 }
 
 /// Completes error ids.
-pub fn codes() -> ArgValueCandidates {
+pub(crate) fn codes() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let all = crate::errors::codes::ALL.iter();
         all.map(|code| CompletionCandidate::new(code.to_string())).collect()
@@ -295,7 +295,7 @@ fn list_groups(inventory: &Inventory) -> Vec<(String, String)> {
 }
 
 /// Returns the script that registers the completion of `dkc` with an OS shell.
-pub fn completion_script(shell: Shell) -> std::io::Result<String> {
+pub(crate) fn completion_script(shell: Shell) -> std::io::Result<String> {
     let mut script = Vec::new();
     let completer: &dyn EnvCompleter = match shell {
         Shell::Bash => &Bash,
@@ -308,19 +308,19 @@ pub fn completion_script(shell: Shell) -> std::io::Result<String> {
 
 /// A candidate for the last word of a line, with its description.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Suggestion {
+pub(crate) struct Suggestion {
     pub word: String,
     pub help: String,
 }
 
 impl Suggestion {
-    pub fn new(word: impl Into<String>, help: &str) -> Suggestion {
+    pub(crate) fn new(word: impl Into<String>, help: &str) -> Suggestion {
         Suggestion { word: word.into(), help: help.into() }
     }
 }
 
 /// Returns the candidates for `last`, the word being typed. `words` are the words before it.
-pub fn line(mut grammar: clap::Command, words: &[String], last: &str) -> Vec<Suggestion> {
+pub(crate) fn line(mut grammar: clap::Command, words: &[String], last: &str) -> Vec<Suggestion> {
     let mut arguments: Vec<OsString> = words.iter().map(OsString::from).collect();
     arguments.push(last.into());
     let index = arguments.len() - 1;

@@ -85,7 +85,7 @@ pub(crate) fn as_parameter(name: &str, value: &str) -> Option<String> {
 
 impl Subject<'_> {
     /// Fails if one of the `KEY=VALUE` words, or a word without a value, is a setting of Redis or memcached.
-    pub fn check_parameters(&self, words: &[String]) -> Result<(), CommandError> {
+    pub(crate) fn check_parameters(&self, words: &[String]) -> Result<(), CommandError> {
         let typed = words.iter().enumerate().filter_map(|(at, word)| match word.split_once('=') {
             Some((name, value)) => Typed::find(name, value),
             None if at == 0 => Typed::find(word, words.get(1).map_or("", String::as_str)),
@@ -97,7 +97,7 @@ impl Subject<'_> {
     }
 
     /// Adds the equivalents to the error of a `CONFIG SET` with these names and values.
-    pub fn explain_config_set(&self, error: CommandError, arguments: &[String]) -> CommandError {
+    pub(crate) fn explain_config_set(&self, error: CommandError, arguments: &[String]) -> CommandError {
         let typed = arguments.as_chunks().0.iter().filter_map(|[name, value]| Typed::find(name, value));
         let typed: Vec<Typed> =
             typed.filter(|typed| !matches!(typed.equivalent, Equivalent::Forwarded(_))).collect();
@@ -105,7 +105,7 @@ impl Subject<'_> {
     }
 
     /// Returns a note for a setting whose value in `CONFIG GET` means something else than in Redis.
-    pub fn explain_config_get(&self, name: &str) -> Option<String> {
+    pub(crate) fn explain_config_get(&self, name: &str) -> Option<String> {
         let typed = [Typed::find(name, "").filter(|_| !is_forwarded(name))?];
         Some(format!("note: {}\n  {}", typed[0].sentence, self.line(&typed[0], &typed)))
     }

@@ -8,7 +8,7 @@ use crate::errors::CommandError;
 /// The most hosts in one range.
 const HOSTS_MAX: u32 = 1024;
 
-pub struct HostRange<'w> {
+pub(crate) struct HostRange<'w> {
     word: &'w str,
     before: &'w str,
     numbers: RangeInclusive<u32>,
@@ -19,7 +19,7 @@ pub struct HostRange<'w> {
 
 impl<'w> HostRange<'w> {
     /// Returns `None` for any other word, such as an IPv6 address, a path or a setting.
-    pub fn parse(word: &'w str) -> Option<HostRange<'w>> {
+    pub(crate) fn parse(word: &'w str) -> Option<HostRange<'w>> {
         let (before, rest) = word.split_once(['[', '{'])?;
         let (inside, after) = rest.split_once([']', '}'])?;
         let (first, last) = inside.split_once("..").or_else(|| inside.split_once(['-', ':']))?;
@@ -35,7 +35,7 @@ impl<'w> HostRange<'w> {
         })
     }
 
-    pub fn hosts(self) -> Result<Vec<String>, CommandError> {
+    pub(crate) fn hosts(self) -> Result<Vec<String>, CommandError> {
         let HostRange { word, before, numbers, width, after } = self;
         if numbers.is_empty() || numbers.end() - numbers.start() >= HOSTS_MAX {
             return Err(CommandError::usage(format!(
@@ -47,7 +47,7 @@ impl<'w> HostRange<'w> {
 }
 
 /// Replaces each range among the words with its hosts.
-pub fn expand(words: &[String]) -> Result<Vec<String>, CommandError> {
+pub(crate) fn expand(words: &[String]) -> Result<Vec<String>, CommandError> {
     let hosts = words
         .iter()
         .map(|word| HostRange::parse(word).map_or_else(|| Ok(vec![word.clone()]), HostRange::hosts));

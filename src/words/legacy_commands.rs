@@ -5,7 +5,7 @@ use dkc_inventory::model::Inventory;
 
 /// Pairs of a legacy command's first words, in lower case, and the dkc command to suggest. The first match
 /// wins.
-pub const REPLACEMENTS: &[(&str, &str)] = &[
+pub(crate) const REPLACEMENTS: &[(&str, &str)] = &[
     ("automerge", "modify config -c c0 automerge=off     (or on)"),
     ("wait_dependproc_pidfile", "modify config -c c0 before_start_pid_file=/run/app.pid"),
     ("wait_sec_after_dependproc_up", "modify config -c c0 before_start_pid_file_pause_s=15"),
@@ -72,7 +72,7 @@ const EXAMPLE_CLUSTER: &str = " c0";
 
 /// Like [`advice`], but names the operator's cluster. With several clusters it leaves a placeholder, because
 /// a guess could be the wrong one. A command that creates a cluster also gets the placeholder.
-pub fn advice_for(words: &[String], inventory: &Inventory) -> Option<String> {
+pub(crate) fn advice_for(words: &[String], inventory: &Inventory) -> Option<String> {
     let advice = advice(words)?;
     let names: Vec<String> = inventory.clusters.keys().map(|item| item.to_string()).collect();
     Some(match &names[..] {
@@ -83,7 +83,7 @@ pub fn advice_for(words: &[String], inventory: &Inventory) -> Option<String> {
 }
 
 /// Returns the dkc command to suggest for a line that begins with a legacy command or setting.
-pub fn advice(words: &[String]) -> Option<&'static str> {
+pub(crate) fn advice(words: &[String]) -> Option<&'static str> {
     let typed: Vec<String> =
         words.iter().skip_while(|word| *word == "sudo").map(|word| word.to_lowercase()).collect();
     let begins = |known: &&(&str, &str)| {

@@ -39,7 +39,7 @@ pub fn text(ms: u64) -> String {
 }
 
 /// Like [`text`], and adds the local time if it differs.
-pub fn text_with_local(ms: u64) -> String {
+pub(crate) fn text_with_local(ms: u64) -> String {
     match zoned(ms as i64, TimeZone::system()).filter(|local| local.offset() != Offset::UTC) {
         Some(local) => format!("{} ({} local time)", text(ms), local.strftime("%Y-%m-%d %H:%M:%S")),
         None => text(ms),

@@ -9,7 +9,7 @@ use crate::words::target::{Entity, Kind, Mention};
 
 /// Splits a command whose targets are both servers and slaves, or servers of several clusters. The servers
 /// come first, because only their plan can be refused.
-pub fn by_cluster(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+pub(crate) fn by_cluster(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     // Slaves have no `--rolling`, so the target after such a flag was taken for its value.
     let servers = outline.commands[0].find_subcommand("cluster");
     for (name, value) in &mut outline.unknown {
@@ -80,7 +80,7 @@ pub fn by_cluster(mut outline: Outline, context: &Context) -> Result<Vec<Outline
 }
 
 /// Reads `USER@HOST`, if all hosts name the same user.
-pub fn with_login(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
+pub(crate) fn with_login(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
     let user_of = |word: &String| Some(word.split_once('@')?.0.to_owned()).filter(|user| !user.is_empty());
     if let Some(user) = outline.bare.first().and_then(user_of)
         && outline.bare.iter().all(|word| user_of(word).as_ref() == Some(&user))
@@ -93,7 +93,7 @@ pub fn with_login(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, Com
 
 /// Reads `log_level debug` as `log_level=debug`. A setting of Redis becomes the parameter that does the
 /// same. If there is none, the command names the closest equivalent.
-pub fn with_parameters(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+pub(crate) fn with_parameters(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let is_foreign = |word: &str| super::foreign_settings::explanation(word, &context.inventory).is_some();
     let takes_foreign = !outline.is(Mark::Registers);
     outline.join_settings(|word| {
@@ -114,7 +114,7 @@ pub fn with_parameters(mut outline: Outline, context: &Context) -> Result<Vec<Ou
 }
 
 /// Leaves a line such as `ping` or `info memory` to Redis, unless it names a target.
-pub fn redis_without_target(_: &str, arguments: &[String], context: &Context) -> Owner {
+pub(crate) fn redis_without_target(_: &str, arguments: &[String], context: &Context) -> Owner {
     let (mentions, _) = context.resolver().mentions(arguments, None);
     let is_target =
         |first: &Mention| !first.meanings.is_empty() && (first.kind.is_some() || !first.is_number());

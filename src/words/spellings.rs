@@ -35,21 +35,22 @@ const NOUNS: &[&str] = &[
 ];
 
 /// Things that people try to add, and that `add` and `register` must not take for the first of several hosts.
-pub const OTHER_NOUNS: &str = "account admin alert app application certificate client disk group key namespace \
+pub(crate) const OTHER_NOUNS: &str = "account admin alert app application certificate client disk group key namespace \
     operator password quota replica region role schedule shard standby tablet tenant token user volume webhook zone";
 
 /// The verbs that only look at something.
-pub const READ_ONLY_VERBS: &str = "show list ls get describe inspect view info status display cat tail ps";
-pub const ADD_VERBS: &str = "add create new";
+pub(crate) const READ_ONLY_VERBS: &str =
+    "show list ls get describe inspect view info status display cat tail ps";
+pub(crate) const ADD_VERBS: &str = "add create new";
 /// The verbs that take any word for a new host.
-pub const VERBS_WITH_NEW_HOSTS: &str = "add register";
-pub const REGISTER_VERB: &str = "register";
+pub(crate) const VERBS_WITH_NEW_HOSTS: &str = "add register";
+pub(crate) const REGISTER_VERB: &str = "register";
 /// dkc's verbs that Redis has too, with a key as their first word.
-pub const VERBS_WITH_KEY: &str = "set";
-pub const REMOVE_VERBS: &str = "remove rm del delete drop";
+pub(crate) const VERBS_WITH_KEY: &str = "set";
+pub(crate) const REMOVE_VERBS: &str = "remove rm del delete drop";
 
 /// Other names of common subcommands, with the candidates in order of preference.
-pub const SUBCOMMANDS: &[(&str, &str)] = &[
+pub(crate) const SUBCOMMANDS: &[(&str, &str)] = &[
     ("list ls", "list keys show status"),
     ("show get describe inspect view display", "show status print list"),
     ("info status", "show status list"),
@@ -61,7 +62,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
 ];
 
 /// Other names of options, with the candidates in order of preference.
-pub const OPTIONS: &[(&str, &str)] = &[
+pub(crate) const OPTIONS: &[(&str, &str)] = &[
     ("tail lines limit last", "lines last limit"),
     ("ttl expires expire expiry ex", "expires ttl"),
     ("set param parameter", "config"),
@@ -86,7 +87,7 @@ pub const OPTIONS: &[(&str, &str)] = &[
 ];
 
 /// Options whose value is a target or a remaining word, if the command has no such option: names, noun.
-pub const TARGET_OPTIONS: &[(&str, &str)] = &[
+pub(crate) const TARGET_OPTIONS: &[(&str, &str)] = &[
     ("cluster name c n", "cluster"),
     ("server servers node nodes member instance no N", "server"),
     ("slave id", "slave"),
@@ -96,26 +97,27 @@ pub const TARGET_OPTIONS: &[(&str, &str)] = &[
 ];
 
 /// The options that can lose data or skip a question.
-pub const DANGEROUS_OPTIONS: &str = "--yes --confirm --force --forget --keep-none --into-live --rollback";
+pub(crate) const DANGEROUS_OPTIONS: &str =
+    "--yes --confirm --force --forget --keep-none --into-live --rollback";
 
 /// Words that join the others into a sentence, as in `replace h2 with h5`.
-pub const FILLERS: &str = "with by to on in of from for and into";
+pub(crate) const FILLERS: &str = "with by to on in of from for and into";
 
 /// Words that add nothing between a verb and its noun, as in `add a new server`.
-pub const ARTICLES: &str = "the a an my new another";
+pub(crate) const ARTICLES: &str = "the a an my new another";
 
 /// The words of a question that say nothing about its topic, besides [`READ_ONLY_VERBS`] and [`FILLERS`].
-pub const QUESTION_WORDS: &str = "who what whats which when why how is are was were has have do does \
+pub(crate) const QUESTION_WORDS: &str = "who what whats which when why how is are was were has have do does \
     did many much the a an my me i we it there any all every each per current currently now please \
     tell check test verify count number total usage use used using state stats statistics summary details \
     health system";
 
 /// Programs whose name people type before a command out of habit.
-pub const OTHER_TOOLS: &str = "kubectl etcdctl docker tiup systemctl";
+pub(crate) const OTHER_TOOLS: &str = "kubectl etcdctl docker tiup systemctl";
 
 /// Returns whether the word is among the known ones. `#server` stands for every spelling of that noun, and
 /// `#show`, `#add` and `#remove` for the common verbs.
-pub fn is_one_of<'k>(mut known: impl Iterator<Item = &'k str>, word: &str) -> bool {
+pub(crate) fn is_one_of<'k>(mut known: impl Iterator<Item = &'k str>, word: &str) -> bool {
     known.any(|known| match known.strip_prefix('#') {
         Some("show") => has(READ_ONLY_VERBS, word),
         Some("add") => has(ADD_VERBS, word),
@@ -130,17 +132,17 @@ fn is_spelling(spellings: &str, word: &str) -> bool {
 }
 
 /// Returns whether `word` is one of the alternatives.
-pub fn has(alternatives: &str, word: &str) -> bool {
+pub(crate) fn has(alternatives: &str, word: &str) -> bool {
     !word.is_empty() && alternatives.split(' ').any(|alternative| alternative == word)
 }
 
 /// Returns the second column of every row whose first column has the word.
-pub fn rows<'t>(table: &'t [(&str, &'t str)], word: &str) -> impl Iterator<Item = &'t str> {
+pub(crate) fn rows<'t>(table: &'t [(&str, &'t str)], word: &str) -> impl Iterator<Item = &'t str> {
     table.iter().filter(move |(words, _)| has(words, word)).map(|(_, canonical)| *canonical)
 }
 
 /// Returns dkc's own spelling of a noun.
-pub fn noun(word: &str) -> Option<&'static str> {
+pub(crate) fn noun(word: &str) -> Option<&'static str> {
     let word = word.to_lowercase();
     NOUNS.iter().find(|spellings| is_spelling(spellings, &word))?.split(' ').next()
 }

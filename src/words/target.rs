@@ -30,14 +30,14 @@ use crate::words::host_range::HostRange;
 use crate::words::{applications, spellings};
 
 /// The command that lists the nodes with their hosts.
-pub const LIST_NODES: &str = "show instance";
+pub(crate) const LIST_NODES: &str = "show instance";
 
 /// The name of a cluster's backup node.
 const BACKUP_NODE: &str = "backup-node";
 
 /// Something that a command can act on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Entity {
+pub(crate) enum Entity {
     Cluster(ClusterName),
     Node(NodeName),
     Host(HostAddress),
@@ -45,7 +45,7 @@ pub enum Entity {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub(crate) enum Kind {
     Cluster,
     Server,
     Slave,
@@ -54,9 +54,9 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 5] = [Kind::Cluster, Kind::Server, Kind::Slave, Kind::Host, Kind::Group];
+    pub(crate) const ALL: [Kind; 5] = [Kind::Cluster, Kind::Server, Kind::Slave, Kind::Host, Kind::Group];
 
-    pub fn noun(self) -> &'static str {
+    pub(crate) fn noun(self) -> &'static str {
         match self {
             Kind::Cluster => "cluster",
             Kind::Server => "server",
@@ -67,18 +67,18 @@ impl Kind {
     }
 
     /// Returns the kind that a noun names, in any of its spellings.
-    pub fn from_noun(word: &str) -> Option<Kind> {
+    pub(crate) fn from_noun(word: &str) -> Option<Kind> {
         let noun = spellings::noun(word)?;
         Kind::ALL.into_iter().find(|kind| kind.noun() == noun)
     }
 
-    pub fn of_node(node: &NodeName) -> Kind {
+    pub(crate) fn of_node(node: &NodeName) -> Kind {
         if node.is_server() { Kind::Server } else { Kind::Slave }
     }
 }
 
 impl Entity {
-    pub fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> Kind {
         match self {
             Entity::Cluster(_) => Kind::Cluster,
             Entity::Node(node) => Kind::of_node(node),
@@ -88,12 +88,12 @@ impl Entity {
     }
 
     /// Returns whether this is a host or a group of hosts.
-    pub fn is_place(&self) -> bool {
+    pub(crate) fn is_place(&self) -> bool {
         matches!(self, Entity::Host(_) | Entity::Group(_))
     }
 
     /// Returns the servers and slaves that belong to this thing or run on it.
-    pub fn nodes(&self, inventory: &Inventory) -> Vec<NodeName> {
+    pub(crate) fn nodes(&self, inventory: &Inventory) -> Vec<NodeName> {
         match self {
             Entity::Cluster(name) => inventory.nodes_of(name),
             Entity::Node(node) => vec![node.clone()],
@@ -104,7 +104,7 @@ impl Entity {
     }
 
     /// Returns the hosts that this thing consists of or runs on.
-    pub fn hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
+    pub(crate) fn hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
         match self {
             Entity::Host(host) => [host.clone()].into(),
             Entity::Group(group) => {
@@ -131,7 +131,7 @@ impl fmt::Display for Entity {
 
 /// One word of a line, with everything that it can mean.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mention {
+pub(crate) struct Mention {
     pub word: String,
     /// The noun before the word, as in `slave 0`.
     pub kind: Option<Kind>,
@@ -140,25 +140,25 @@ pub struct Mention {
 }
 
 impl Mention {
-    pub fn is_number(&self) -> bool {
+    pub(crate) fn is_number(&self) -> bool {
         self.word.parse::<u32>().is_ok()
     }
 }
 
 #[derive(Clone, Copy)]
-pub struct Resolver<'a> {
+pub(crate) struct Resolver<'a> {
     pub inventory: &'a Inventory,
     /// The cluster whose servers a number names. Without it, a number names a server of each cluster.
     pub cluster: Option<&'a ClusterName>,
 }
 
 impl<'a> Resolver<'a> {
-    pub fn new(inventory: &'a Inventory, cluster: Option<&'a ClusterName>) -> Resolver<'a> {
+    pub(crate) fn new(inventory: &'a Inventory, cluster: Option<&'a ClusterName>) -> Resolver<'a> {
         Resolver { inventory, cluster }
     }
 
     /// Returns everything that one word can name.
-    pub fn meanings(&self, word: &str) -> Vec<Entity> {
+    pub(crate) fn meanings(&self, word: &str) -> Vec<Entity> {
         if let Some(entity) = self.registered(word) {
             return vec![entity];
         }
@@ -218,7 +218,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns whether the word is a registered name. A bare number is not, because it may be any value.
-    pub fn is_name(&self, word: &str) -> bool {
+    pub(crate) fn is_name(&self, word: &str) -> bool {
         word.parse::<u32>().is_err() && word.split(',').any(|part| !self.meanings(part).is_empty())
             || self.hosts_in_range(word).is_some()
     }
@@ -230,7 +230,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Like [`Resolver::is_name`], without short host names. Such a name is often also a key or a new name.
-    pub fn is_full_name(&self, word: &str) -> bool {
+    pub(crate) fn is_full_name(&self, word: &str) -> bool {
         self.is_name(word)
             && HostRange::parse(word).is_none()
             && (self.registered(word).is_some() || self.hosts_with_short_name(word).is_empty())
@@ -246,7 +246,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns the host that has this address or alias.
-    pub fn host(&self, word: &str) -> Option<Entity> {
+    pub(crate) fn host(&self, word: &str) -> Option<Entity> {
         let address = word.parse::<HostAddress>().ok()?;
         if self.inventory.host(&address).is_some() {
             return Some(Entity::Host(address));
@@ -294,7 +294,7 @@ impl<'a> Resolver<'a> {
 
     /// Resolves the words of a line together, because a noun or a cluster narrows the number after it. `kind`
     /// is a noun that precedes the words. Also returns a last noun that no name follows.
-    pub fn mentions(&self, words: &[String], mut kind: Option<Kind>) -> (Vec<Mention>, Option<Kind>) {
+    pub(crate) fn mentions(&self, words: &[String], mut kind: Option<Kind>) -> (Vec<Mention>, Option<Kind>) {
         let (mut found, mut resolver, mut unused) = (Vec::new(), *self, kind);
         let (mut is_after_cluster, mut typed_noun) = (false, None);
         let parts = |word: &'_ String| {
@@ -347,7 +347,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns all registered things of a kind.
-    pub fn all_of_kind(&self, kind: Kind) -> Vec<Entity> {
+    pub(crate) fn all_of_kind(&self, kind: Kind) -> Vec<Entity> {
         let inventory = self.inventory;
         match kind {
             Kind::Cluster => inventory.clusters.keys().cloned().map(Entity::Cluster).collect(),
@@ -365,7 +365,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Resolves words that must all name something.
-    pub fn all(&self, words: &[String], kind: Option<Kind>) -> Result<Vec<Entity>, CommandError> {
+    pub(crate) fn all(&self, words: &[String], kind: Option<Kind>) -> Result<Vec<Entity>, CommandError> {
         let (mentions, unused) = self.mentions(words, kind);
         let mut entities: Vec<Entity> = Vec::new();
         for mention in &mentions {
@@ -407,7 +407,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns the error for a word that names nothing, with the most similar names.
-    pub fn unknown(&self, Mention { word, kind, .. }: &Mention) -> CommandError {
+    pub(crate) fn unknown(&self, Mention { word, kind, .. }: &Mention) -> CommandError {
         let (message, name, kinds, noun): (_, _, &[Kind], _) = match (word.strip_prefix('@'), kind) {
             (Some(group), _) => ("group", group, &[Kind::Group], "host"),
             (None, Some(Kind::Slave)) => ("slave", word.as_str(), &[Kind::Slave], "slave"),
@@ -433,7 +433,7 @@ impl<'a> Resolver<'a> {
 }
 
 /// Returns the error for a word with several meanings. The runner turns each choice into a whole line.
-pub fn ambiguous(word: &str, meanings: &[Entity]) -> CommandError {
+pub(crate) fn ambiguous(word: &str, meanings: &[Entity]) -> CommandError {
     let descriptions = meanings.iter().map(|entity| match entity {
         Entity::Node(node) => node.spoken(),
         other => format!("{} {other}", other.kind().noun()),
@@ -444,14 +444,18 @@ pub fn ambiguous(word: &str, meanings: &[Entity]) -> CommandError {
 
 /// The hosts and nodes that a list of words names. `nodes` does not include the nodes of a selected host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SelectorMatches {
+pub(crate) struct SelectorMatches {
     pub hosts: BTreeSet<HostAddress>,
     pub nodes: BTreeSet<NodeName>,
 }
 
 impl SelectorMatches {
     /// `kind` is the noun that precedes the words, if the command has one.
-    pub fn parse(resolver: Resolver<'_>, words: &[String], kind: Option<Kind>) -> Result<Self, CommandError> {
+    pub(crate) fn parse(
+        resolver: Resolver<'_>,
+        words: &[String],
+        kind: Option<Kind>,
+    ) -> Result<Self, CommandError> {
         let mut selected = SelectorMatches::default();
         for entity in resolver.all(words, kind)? {
             match entity {
@@ -465,12 +469,12 @@ impl SelectorMatches {
     }
 
     /// Returns whether the node is selected, either directly or through its host.
-    pub fn means(&self, inventory: &Inventory, node: &NodeName) -> bool {
+    pub(crate) fn means(&self, inventory: &Inventory, node: &NodeName) -> bool {
         self.nodes.contains(node) || inventory.host_of(node).is_some_and(|host| self.hosts.contains(&host))
     }
 
     /// Returns the selected hosts and the hosts of the selected nodes.
-    pub fn all_hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
+    pub(crate) fn all_hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
         let of_nodes = self.nodes.iter().filter_map(|node| inventory.host_of(node));
         self.hosts.iter().cloned().chain(of_nodes).gather()
     }

@@ -9,6 +9,8 @@
 //! A run also fails if an operation or the cluster's recovery does not finish, or if it proves too little:
 //! fewer than 6,000 operations for each planned minute, or more than 5 % unknown outcomes.
 
+#![allow(unreachable_pub, reason = "a test exports nothing")]
+
 mod application;
 mod cluster;
 mod commands;

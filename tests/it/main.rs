@@ -5,6 +5,8 @@
 //! A lab is expensive, so checks that need the same hosts are functions that one test calls in turn. Each
 //! test may run in its own process, so tests share state only through files (`support::shared`).
 
+#![allow(unreachable_pub, reason = "a test exports nothing")]
+
 mod activity;
 mod addresses;
 mod affected;
@@ -38,6 +40,7 @@ mod drift;
 mod enrolment;
 mod examples;
 mod export;
+mod exports;
 mod faults;
 mod fetch;
 mod from_backup;

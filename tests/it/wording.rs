@@ -64,7 +64,7 @@ const BANISHED: &[(&str, &str)] = &[
     ("The cluster (default: the one in use)", "Cluster name (default: the one chosen with use)"),
 ];
 
-fn files_below(dir: &Path, found: &mut Vec<PathBuf>) {
+pub fn files_below(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("a directory of the project") {
         let path = entry.expect("an entry").path();
         match path.is_dir() {

@@ -65,13 +65,13 @@ pub fn in_use(view: &NodeView) -> Option<NodeConfig> {
 
 /// Returns the parameters that a running node must change, divided into those that its program can reload and
 /// those that need a restart. Returns `None` whenever [`in_use`] does.
-pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChange> {
+pub(crate) fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChange> {
     Some(in_use(view)?.change_to(&render::as_read(wanted, view)))
 }
 
 /// Returns a warning that says which listeners a slave closes when it reloads, and why. Applications must
 /// reconnect if their pair is changed or removed, or if their password is dropped.
-pub fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
+pub(crate) fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
     let (in_use, wanted) = (in_use(view)?, render::node_config(inventory, node)?);
     let (mut closed, mut dropped) = (Vec::new(), Vec::new());
     // A pair stays open when it follows its namespace to a new name.

@@ -68,12 +68,12 @@ impl<'a> ForeignSettings<'a> {
     }
 
     /// Returns the other operator's number of replicas, if it differs.
-    pub fn other_replicas(&self) -> Option<u32> {
+    pub(crate) fn other_replicas(&self) -> Option<u32> {
         self.written.replicas().filter(|count| Some(*count) != self.wanted.replicas())
     }
 
     /// Describes each setting that differs, such as `log_level=debug`.
-    pub fn changes(&self) -> Vec<String> {
+    pub(crate) fn changes(&self) -> Vec<String> {
         let ForeignSettings { written, wanted, node, .. } = self;
         if !node.is_server() {
             let (wanted, written) = (wanted.registered_pairs(), written.registered_pairs());
@@ -97,7 +97,7 @@ impl<'a> ForeignSettings<'a> {
 
 impl Divergence<'_> {
     /// Describes the difference, such as `No.3 joined at 10.0.0.14:8020`.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self {
             Divergence::ServerAdded(node) => format!("No.{} joined at {}", node.number, node.address),
             Divergence::ServerRemoved(number) => format!("No.{number} was removed"),

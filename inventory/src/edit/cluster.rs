@@ -21,10 +21,10 @@ use crate::wanted::fitted;
 use crate::wanted::model::{Cluster, Host, Inventory, Overrides, Server};
 
 /// The default number of replicas, which tolerates the failure of one server.
-pub const DEFAULT_REPLICAS: u32 = 3;
+pub(crate) const DEFAULT_REPLICAS: u32 = 3;
 /// Returns the default number of tablets for a new cluster with this many servers. It includes no reserve for
 /// growth, because tablets are split when the cluster grows.
-pub const fn default_tablets(servers: usize) -> u16 {
+pub(crate) const fn default_tablets(servers: usize) -> u16 {
     let wanted = tablets_wanted(servers);
     if wanted < TABLETS_MAX as usize { wanted as u16 } else { TABLETS_MAX }
 }

@@ -11,7 +11,7 @@ pub(super) struct NextCommand {
 
 impl NextCommand {
     /// Applies a change of parameters. Returns `None` if no server is installed.
-    pub fn of_cluster(inventory: &Inventory, name: &ClusterName) -> Option<NextCommand> {
+    pub(crate) fn of_cluster(inventory: &Inventory, name: &ClusterName) -> Option<NextCommand> {
         let cluster = inventory.clusters.get(name)?;
         let is_installed = cluster.servers.iter().any(|server| server.deployed.is_some());
         let command = if cluster.founded { format!("apply config -c {name}") } else { "deploy".into() };
@@ -19,14 +19,14 @@ impl NextCommand {
     }
 
     /// Applies a change of pairs. Returns `None` if the slave is not installed.
-    pub fn of_slave(slave: &Slave, id: SlaveId) -> Option<NextCommand> {
+    pub(crate) fn of_slave(slave: &Slave, id: SlaveId) -> Option<NextCommand> {
         slave
             .deployed
             .as_ref()
             .map(|_| NextCommand { subject: format!("slave {id}"), command: "deploy".into() })
     }
 
-    pub fn note(&self) -> String {
+    pub(crate) fn note(&self) -> String {
         format!("{}: run {} to apply the change", self.subject, self.command)
     }
 }

@@ -91,7 +91,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
 
 /// Like [`register_pair`], with an emulation. A pair that has siblings gets their password instead of the
 /// new one.
-pub fn register_pair_with(
+pub(crate) fn register_pair_with(
     inventory: &Inventory,
     request: &RegisterPair,
     emulate: Option<Emulation>,
@@ -313,7 +313,7 @@ fn old_password(
 
 /// Like [`modify_pair`], with a step of a password rotation and a change of the emulation. A change of the
 /// passwords also applies to the pair's siblings.
-pub fn modify_pair_with(
+pub(crate) fn modify_pair_with(
     inventory: &Inventory,
     request: &ModifyPair,
     old: OldPassword,

@@ -27,7 +27,7 @@ pub(crate) struct MisnamedQuota {
 
 impl MisnamedQuota {
     /// Finds quotas that miss a pair's namespace only by its braces, such as `jobs` for `{jobs}`.
-    pub fn among(limited: &BTreeSet<Namespace>, used: &BTreeSet<Namespace>) -> Vec<MisnamedQuota> {
+    pub(crate) fn among(limited: &BTreeSet<Namespace>, used: &BTreeSet<Namespace>) -> Vec<MisnamedQuota> {
         let bare = |namespace: &Namespace| namespace.as_str().replace(['{', '}'], "");
         let find_misnamed = |named: &Namespace| {
             let used = used.difference(limited).find(|used| bare(used) == bare(named))?;
@@ -37,7 +37,10 @@ impl MisnamedQuota {
     }
 
     /// Returns the misnamed quotas of a cluster, and the command that corrects all of them.
-    pub fn of_cluster(inventory: &Inventory, name: &ClusterName) -> Option<(Vec<MisnamedQuota>, String)> {
+    pub(crate) fn of_cluster(
+        inventory: &Inventory,
+        name: &ClusterName,
+    ) -> Option<(Vec<MisnamedQuota>, String)> {
         let quotas = inventory.parameters_of(inventory.clusters.get(name)?).ok()?.quotas().ok();
         let quotas = quotas.filter(|quotas| !quotas.is_empty())?;
         let used = inventory.pairs_of(name).map(|pair| pair.namespace.clone()).gather();

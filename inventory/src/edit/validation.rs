@@ -23,7 +23,7 @@ fn require(is_valid: bool, subject: &str, word: &str, rule: &str) -> Result<(), 
 
 /// Validates a login name. Directories have names such as `CORP\rita` and `joe e@corp`, and SSH gateways put
 /// the target into the name, as in `rita:db1`.
-pub fn check_user(user: &str) -> Result<(), EditError> {
+pub(crate) fn check_user(user: &str) -> Result<(), EditError> {
     let begins_well = user.starts_with(|c: char| c.is_alphanumeric() || c == '_');
     let is_well_formed = user.chars().all(|c| c.is_alphanumeric() || r"_.-$@\+:#/= ".contains(c))
         && !user.ends_with([' ', '\\']);
@@ -32,7 +32,7 @@ pub fn check_user(user: &str) -> Result<(), EditError> {
 }
 
 /// Validates the name of a host group or a zone.
-pub fn check_group(group: &str) -> Result<(), EditError> {
+pub(crate) fn check_group(group: &str) -> Result<(), EditError> {
     let is_well_formed = group.chars().all(|c| c.is_ascii_alphanumeric() || "_.:-".contains(c));
     let rule = "letters, digits and _ . : -, at most 64";
     require(
@@ -45,7 +45,7 @@ pub fn check_group(group: &str) -> Result<(), EditError> {
 
 /// Validates a directory path. Paths appear in systemd units, argument lists and links, so characters with a
 /// special meaning there are refused.
-pub fn check_data_dir(dir: &str) -> Result<(), EditError> {
+pub(crate) fn check_data_dir(dir: &str) -> Result<(), EditError> {
     let is_well_formed = dir.chars().all(|c| c.is_ascii_alphanumeric() || "/_.+-=@,~".contains(c));
     let climbs = dir.split('/').any(|part| part == ".." || part == ".");
     let is_deep = dir.trim_matches('/').contains(|c: char| c != '/');
@@ -54,7 +54,7 @@ pub fn check_data_dir(dir: &str) -> Result<(), EditError> {
 }
 
 /// Validates a host key fingerprint, in the form that `ssh-keygen -l` prints.
-pub fn check_pin(pin: &str) -> Result<(), EditError> {
+pub(crate) fn check_pin(pin: &str) -> Result<(), EditError> {
     let digest = pin.strip_prefix("SHA256:").unwrap_or_default();
     let is_base64 = digest.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '/');
     let rule = "SHA256: and 43 letters, as ssh-keygen -l prints it";
@@ -63,7 +63,7 @@ pub fn check_pin(pin: &str) -> Result<(), EditError> {
 
 /// Validates a pair's listen address. It must be a loopback address or a Unix socket, unless the pair
 /// requires a password.
-pub fn check_listen(pair: &Pair) -> Result<(), EditError> {
+pub(crate) fn check_listen(pair: &Pair) -> Result<(), EditError> {
     let listen = pair.listen.as_str();
     if listen.starts_with('/') {
         check_data_dir(listen)?;

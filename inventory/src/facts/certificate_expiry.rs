@@ -8,7 +8,7 @@ pub(crate) fn days_left(until_s: i64, now_s: i64) -> i64 {
 }
 
 /// Describes a certificate that expires in `days` days. `None` means that no certificate could be read.
-pub fn describe_certificate(days: Option<i64>) -> String {
+pub(crate) fn describe_certificate(days: Option<i64>) -> String {
     match days {
         None => "has no readable certificate".into(),
         Some(..0) => "its certificate has expired: new connections fail".into(),

@@ -20,7 +20,7 @@ pub(crate) struct HiddenNode<'a> {
 
 impl<'a> HiddenNode<'a> {
     /// Returns `None` if the node's data was found, or if nothing shows that the node runs.
-    pub fn find(inventory: &Inventory, observed: &'a ObservedState, node: &NodeName) -> Option<Self> {
+    pub(crate) fn find(inventory: &Inventory, observed: &'a ObservedState, node: &NodeName) -> Option<Self> {
         let host = inventory.host_of(node)?;
         // A host that answered only a roll call has no root.
         let facts = observed.facts(&host).filter(|facts| !facts.root.is_empty())?;
@@ -45,13 +45,13 @@ impl<'a> HiddenNode<'a> {
     }
 
     /// Describes the problem, without a subject.
-    pub fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         let HostFacts { user, root, .. } = self.facts;
         let verb = if self.is_closed { "cannot read" } else { "does not find" };
         format!("{}, but the user {user} {verb} its data in {root}", self.evidence)
     }
 
-    pub fn advice(&self) -> Vec<String> {
+    pub(crate) fn advice(&self) -> Vec<String> {
         let (host, root) = (&self.host, &self.facts.root);
         if self.is_closed {
             return vec![format!("modify host --user USER {host}, with the user who deployed it")];
@@ -74,7 +74,7 @@ pub(crate) struct BlankDirectory {
 }
 
 impl BlankDirectory {
-    pub fn find(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> Option<Self> {
+    pub(crate) fn find(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> Option<Self> {
         inventory.deployed_of(node).filter(|_| node.is_server())?;
         let host = inventory.host_of(node)?;
         let facts = observed.facts(&host).filter(|facts| !facts.root.is_empty())?;
@@ -93,14 +93,14 @@ impl BlankDirectory {
     }
 
     /// Describes the problem, without a subject.
-    pub fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         match &self.elsewhere {
             Some(other) => format!("does not run, and its directory is on {other}"),
             None => format!("does not run, and {} has none of dkc's files", self.path),
         }
     }
 
-    pub fn advice(&self) -> [String; 2] {
+    pub(crate) fn advice(&self) -> [String; 2] {
         let BlankDirectory { host, path, elsewhere } = self;
         if let Some(other) = elsewhere {
             return [

@@ -67,7 +67,7 @@ impl ClusterLiveness {
 
     /// Returns whether another server considers the member up, or no other server lists it. A member that is
     /// cut off from its peers may have an outdated view of the ring.
-    pub fn is_in_touch(&self, node: NodeId) -> bool {
+    pub(crate) fn is_in_touch(&self, node: NodeId) -> bool {
         self.unheard_ms(node).is_none()
     }
 

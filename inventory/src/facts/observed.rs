@@ -219,9 +219,9 @@ pub const KEEPS_CRASHING: &str = "it keeps crashing";
 const CRASH_LOOP_S: u64 = 60;
 /// The prefix of an exposure's reason if the directory's mode lets other users write. Any other reason means
 /// that the directory has another owner.
-pub const EXPOSED_BY_MODE: &str = "others may write there";
+pub(crate) const EXPOSED_BY_MODE: &str = "others may write there";
 /// The name prefix that identifies the system users created for clusters.
-pub const SYSTEM_USER_PREFIX: &str = "dkc-";
+pub(crate) const SYSTEM_USER_PREFIX: &str = "dkc-";
 /// The key of the systemd unit's digest in [`NodeView::files`]. The unit has no relative path, because it is
 /// outside the node's directory.
 pub const UNIT_FILE: &str = "unit";
@@ -407,12 +407,12 @@ impl HostView {
 
 impl ObservedState {
     /// Returns a running slave's report on the partner of its cluster.
-    pub fn partner_link(&self, slave: &NodeName) -> Option<dkc_cluster::feed::PartnerLink> {
+    pub(crate) fn partner_link(&self, slave: &NodeName) -> Option<dkc_cluster::feed::PartnerLink> {
         self.node(slave)?.status.as_ref()?.slave()?.partner
     }
 
     /// Returns whether a running slave sends its commands to another cluster than its own.
-    pub fn uses_partner(&self, slave: &NodeName) -> bool {
+    pub(crate) fn uses_partner(&self, slave: &NodeName) -> bool {
         self.partner_link(slave).is_some_and(|link| link.is_used)
     }
 
@@ -431,7 +431,7 @@ impl ObservedState {
 
 impl HostFacts {
     /// Returns a lower bound on the absolute clock offset: the measured offset minus its uncertainty.
-    pub fn clock_is_off_by_ms(&self) -> i64 {
+    pub(crate) fn clock_is_off_by_ms(&self) -> i64 {
         (self.clock_offset_ms.saturating_abs() - self.clock_doubt_ms).max(0)
     }
 
@@ -505,7 +505,7 @@ impl NodeView {
     }
 
     /// Returns whether the directory contains no identity, deployed file or program link.
-    pub fn looks_empty(&self) -> bool {
+    pub(crate) fn looks_empty(&self) -> bool {
         self.identity.is_none() && self.files.is_empty() && self.program.is_none()
     }
 
@@ -531,7 +531,7 @@ impl NodeView {
     }
 
     /// Returns the cluster's system user if that user owns the directory, and `None` if the login user does.
-    pub fn system_owner(&self) -> Option<&str> {
+    pub(crate) fn system_owner(&self) -> Option<&str> {
         self.owner.as_deref().filter(|owner| owner.starts_with(SYSTEM_USER_PREFIX))
     }
 

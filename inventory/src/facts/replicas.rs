@@ -67,7 +67,7 @@ impl TabletReplicas {
     }
 
     /// Returns every tablet for which some server reports a stopped or differing replica.
-    pub fn with_problems(ring: &RingFacts<'_>) -> Vec<TabletReplicas> {
+    pub(crate) fn with_problems(ring: &RingFacts<'_>) -> Vec<TabletReplicas> {
         let named = |status: &&ServerStatus| -> Vec<TabletId> {
             let stopped = status.replica_problems.stopped.iter().map(|stopped| stopped.tablet);
             stopped.chain(status.replica_problems.differences.iter().map(|known| known.tablet)).collect()
@@ -86,7 +86,7 @@ impl TabletReplicas {
 
     /// Chooses the replica from which to rebuild `target`. The source must be running and, if the replicas
     /// differ, belong to the majority.
-    pub fn source_for(&self, target: MemberNo) -> Option<MemberNo> {
+    pub(crate) fn source_for(&self, target: MemberNo) -> Option<MemberNo> {
         let sources = self.running.iter().copied().filter(|no| *no != target && self.is_trusted(*no));
         // Prefer a follower, which has more spare capacity than the leader.
         sources.min_by_key(|no| Some(*no) == self.leader)

@@ -199,7 +199,7 @@ impl<'a> RingFacts<'a> {
     }
 
     /// Returns the number of tablets in which fewer than a quorum of voters can accept writes.
-    pub fn tablets_without_writers(&self) -> usize {
+    pub(crate) fn tablets_without_writers(&self) -> usize {
         self.quorums(&|node| self.takes_writes(node)).tablets_without_quorum()
     }
 

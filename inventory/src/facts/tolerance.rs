@@ -30,7 +30,7 @@ pub(crate) struct Quorums<'a> {
 
 impl Quorums<'_> {
     /// Returns how many more server failures every group survives, or `None` if a tablet has no quorum.
-    pub fn tolerates(&self) -> Option<u32> {
+    pub(crate) fn tolerates(&self) -> Option<u32> {
         let of_tablets = self.ring.tablets.iter().map(|place| {
             let is_stopped = |node: &&NodeId| {
                 self.stopped.contains(&(place.tablet, **node)) && self.is_able(Some(place.tablet), **node)
@@ -44,17 +44,17 @@ impl Quorums<'_> {
     }
 
     /// Counts the tablets that have no quorum.
-    pub fn tablets_without_quorum(&self) -> usize {
+    pub(crate) fn tablets_without_quorum(&self) -> usize {
         self.ring.tablets.iter().filter(|place| self.spare_in(place).is_none()).count()
     }
 
     /// Counts the groups that have no quorum, including the meta group.
-    pub fn groups_without_quorum(&self) -> usize {
+    pub(crate) fn groups_without_quorum(&self) -> usize {
         self.groups().filter(|(tablet, voters)| self.spare(*tablet, voters).is_none()).count()
     }
 
     /// Returns the failure domains, such as hosts, whose loss would take the quorum from a group that has it.
-    pub fn critical<D: Ord + Clone>(&self, domain_of: impl Fn(&Node) -> Option<D>) -> BTreeSet<D> {
+    pub(crate) fn critical<D: Ord + Clone>(&self, domain_of: impl Fn(&Node) -> Option<D>) -> BTreeSet<D> {
         let members = self.ring.nodes.iter().filter(|node| (self.can_write)(node.node_id));
         let domains: BTreeMap<NodeId, D> =
             members.filter_map(|node| Some((node.node_id, domain_of(node)?))).gather();

@@ -34,7 +34,7 @@ impl YamlPath {
 
 /// Returns `new` with the comments of `old` inserted. `head` is the generated first line of every file, which
 /// is not copied.
-pub fn copy_comments(old: &str, new: &str, head: &str) -> String {
+pub(crate) fn copy_comments(old: &str, new: &str, head: &str) -> String {
     let mut comments: BTreeMap<String, LineComments> = BTreeMap::new();
     let (mut place, mut pending) = (YamlPath::default(), Vec::new());
     for line in old.lines().filter(|line| !line.trim().is_empty() && line.trim() != head.trim()) {

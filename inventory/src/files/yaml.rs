@@ -138,17 +138,17 @@ pub(crate) struct Tree<'a> {
 
 impl Tree<'_> {
     /// Removes the top-level fields whose names begin with `prefix`.
-    pub fn remove_fields(&mut self, prefix: &str) {
+    pub(crate) fn remove_fields(&mut self, prefix: &str) {
         self.root.remove_fields(prefix);
     }
 
     /// Replaces each text at this path of keys with the texts that it stands for.
-    pub fn expand(&mut self, path: &[&str], expand: Expand<'_>) {
+    pub(crate) fn expand(&mut self, path: &[&str], expand: Expand<'_>) {
         self.root.expand(path, expand);
     }
 
     /// Converts the file to its type, and accepts the spellings that people use for its values.
-    pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, YamlError> {
+    pub(crate) fn deserialize<T: DeserializeOwned>(&self) -> Result<T, YamlError> {
         lenient::deserialize(&self.root).map_err(|mismatch| {
             let exact = || self.error_at(mismatch.ordinal.unwrap_or_default(), mismatch.message);
             self.source.non_ascii_space().unwrap_or_else(exact)
@@ -156,7 +156,7 @@ impl Tree<'_> {
     }
 
     /// Returns an error at the value that these keys and list indexes lead to.
-    pub fn error(&self, path: &[impl AsRef<str>], message: String) -> YamlError {
+    pub(crate) fn error(&self, path: &[impl AsRef<str>], message: String) -> YamlError {
         self.error_at(self.root.find(path).ordinal, message)
     }
 
@@ -167,7 +167,7 @@ impl Tree<'_> {
 
 impl<'a> Source<'a> {
     /// Leaves out a last line `---`. Templates end with it, and YAML takes it for a second document.
-    pub fn new(text: &'a str, file: &'a str) -> Source<'a> {
+    pub(crate) fn new(text: &'a str, file: &'a str) -> Source<'a> {
         let (mut start, mut end) = (text.len(), text.len());
         for line in text.split_inclusive('\n').rev() {
             start -= line.len();
@@ -181,7 +181,7 @@ impl<'a> Source<'a> {
     }
 
     /// Parses the text into a plain value. Only this form of parsing detects duplicate keys.
-    pub fn value(&self) -> Result<serde_yaml::Value, YamlError> {
+    pub(crate) fn value(&self) -> Result<serde_yaml::Value, YamlError> {
         if self.text.trim().is_empty() {
             return Err(self.error((1, 1), "the file is empty".into()));
         }
@@ -195,7 +195,7 @@ impl<'a> Source<'a> {
     }
 
     /// Reads the text again, given the result of [`Source::value`].
-    pub fn tree(&self, shape: serde_yaml::Value) -> Result<Tree<'a>, YamlError> {
+    pub(crate) fn tree(&self, shape: serde_yaml::Value) -> Result<Tree<'a>, YamlError> {
         let root = Node::read(self.text, &shape).map_err(|error| self.yaml_error(&error))?;
         Ok(Tree { source: *self, shape, root })
     }

@@ -21,7 +21,7 @@ use crate::words::remedy::Remedy;
 
 /// A deploy reissues a certificate that expires in fewer than this many days. Certificates are valid for at
 /// most 90 days, so two missed deploys do no harm.
-pub const CERTIFICATE_RENEW_DAYS: i64 = 30;
+pub(crate) const CERTIFICATE_RENEW_DAYS: i64 = 30;
 
 /// The facts that planning needs about a certificate authority on the operator's machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(super) struct Authorities<'a> {
 }
 
 impl<'a> Authorities<'a> {
-    pub fn new(
+    pub(crate) fn new(
         inventory: &'a Inventory,
         views: &'a BTreeMap<ClusterName, AuthorityView>,
         nodes: &[ObservedNode<'_>],
@@ -60,7 +60,7 @@ impl<'a> Authorities<'a> {
 
     /// Returns whether the node's certificate is missing, torn, about to expire or does not match the
     /// authority and the inventory.
-    pub fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
+    pub(crate) fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
         let view = place.view();
         let expires_soon = view.certificate_days.is_none_or(|days| days < CERTIFICATE_RENEW_DAYS);
         let present = view.files.get(layout::TLS_CA);
@@ -86,7 +86,7 @@ impl<'a> Authorities<'a> {
     }
 
     /// Returns a refusal for each bootstrapped cluster that needs a certificate but has lost its authority.
-    pub fn refusals(&self, nodes: &[ObservedNode<'_>]) -> Vec<Refusal> {
+    pub(crate) fn refusals(&self, nodes: &[ObservedNode<'_>]) -> Vec<Refusal> {
         let is_blocked = |place: &&ObservedNode<'_>| {
             let cluster = place.node.cluster();
             !self.views.contains_key(cluster)
@@ -99,7 +99,7 @@ impl<'a> Authorities<'a> {
     }
 
     /// Adds steps that create the missing authorities, before any certificate is issued.
-    pub fn steps(&self, steps: &mut Steps, nodes: &[ObservedNode<'_>]) {
+    pub(crate) fn steps(&self, steps: &mut Steps, nodes: &[ObservedNode<'_>]) {
         let mut created = BTreeSet::new();
         for place in nodes {
             let cluster = place.node.cluster();

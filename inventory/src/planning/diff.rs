@@ -14,7 +14,7 @@ const LINES_MAX: usize = 2_000;
 
 /// Returns the changed lines with context, or an empty string if nothing differs. For a new file, it returns
 /// only the line count.
-pub fn unified(before: Option<&str>, after: &str) -> String {
+pub(crate) fn unified(before: Option<&str>, after: &str) -> String {
     let Some(before) = before else {
         return format!("(new, {})\n", counted(after.lines().count(), "line"));
     };

@@ -30,7 +30,7 @@ pub(super) struct Gate {
 
 impl Gate {
     /// Returns `None` if no server of a bootstrapped ring answers, because such a cluster cannot be checked.
-    pub fn for_cluster(
+    pub(crate) fn for_cluster(
         inventory: &Inventory,
         observed: &ObservedState,
         cluster: &ClusterName,
@@ -46,25 +46,25 @@ impl Gate {
     }
 
     /// Raises the required failure tolerance to at least `failures`. Has no effect if only the canary runs.
-    pub fn at_least(self, failures: u32) -> Gate {
+    pub(crate) fn at_least(self, failures: u32) -> Gate {
         Gate { failures: self.failures.map(|known| known.max(failures)), ..self }
     }
 
     /// Leaves out an endpoint that the plan removes.
-    pub fn without(mut self, gone: &Endpoint) -> Gate {
+    pub(crate) fn without(mut self, gone: &Endpoint) -> Gate {
         self.endpoints.retain(|endpoint| endpoint != gone);
         self
     }
 
     /// Adds only the wait for the cluster's health.
-    pub fn health_step(&self, steps: &mut Steps, phase: Phase) {
+    pub(crate) fn health_step(&self, steps: &mut Steps, phase: Phase) {
         if let Some(failures) = self.failures {
             steps.cluster_action(phase, self.endpoints.clone(), ClusterAction::WaitHealthy { failures });
         }
     }
 
     /// Adds the check that follows a change to one node. If that node is a server, it is queried first.
-    pub fn steps(&self, steps: &mut Steps, phase: Phase, changed: &ObservedNode<'_>) {
+    pub(crate) fn steps(&self, steps: &mut Steps, phase: Phase, changed: &ObservedNode<'_>) {
         let own = changed.endpoint();
         let others = self.endpoints.iter().filter(|endpoint| **endpoint != own).cloned();
         let mut endpoints: Vec<Endpoint> = if changed.node.is_server() {

@@ -31,7 +31,7 @@ pub(super) struct AbortedJoins<'a> {
 }
 
 impl<'a> AbortedJoins<'a> {
-    pub fn new(
+    pub(crate) fn new(
         inventory: &'a Inventory,
         observed: &'a ObservedState,
         ring: &RingFacts<'_>,
@@ -61,13 +61,13 @@ impl<'a> AbortedJoins<'a> {
     }
 
     /// Returns the nodes to remove from the inventory.
-    pub fn nodes(&self) -> Vec<NodeName> {
+    pub(crate) fn nodes(&self) -> Vec<NodeName> {
         self.undone.iter().map(|server| self.node(server)).collect()
     }
 
     /// Adds the steps that remove and stop these members. Call it after adding the steps that abort the
     /// merge.
-    pub fn steps(&self, changes: &mut RingChangeBuilder<'_>) {
+    pub(crate) fn steps(&self, changes: &mut RingChangeBuilder<'_>) {
         for server in &self.undone {
             if self.members.contains(&server.node_id) {
                 let text = format!("remove No.{} from the ring permanently", server.number);
@@ -88,7 +88,7 @@ impl<'a> AbortedJoins<'a> {
         }
     }
 
-    pub fn impact_lines(&self) -> Vec<String> {
+    pub(crate) fn impact_lines(&self) -> Vec<String> {
         let silent = self.undone.iter().filter(|server| self.observed.facts(&server.address.host).is_none());
         let silent = silent.map(|server| {
             let (node, host) = (self.node(server), &server.address.host);

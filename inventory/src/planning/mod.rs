@@ -105,7 +105,8 @@ mod waves;
 
 pub use action::{Action, AuthorityStep, ClusterAction, Endpoint, HostAction, SalvageSource, UNREGISTERED};
 pub use apply::{ApplyRequest, apply};
-pub use authority::{AuthorityView, CERTIFICATE_RENEW_DAYS};
+pub use authority::AuthorityView;
+pub(crate) use authority::CERTIFICATE_RENEW_DAYS;
 pub use backup::{BackupRequest, backup};
 pub use change_members::{Lock, MembersRequest, change_members};
 pub use check::{RepairRequest, mend};
@@ -115,7 +116,7 @@ pub use converge::{ConvergeRequest, converge};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
 pub(crate) use deploy::{exposure_refusals, restart_command};
 pub use destroy::{DestroyRequest, DestroyTarget, destroy, destroy_with};
-pub use diff::unified;
+pub(crate) use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join};
@@ -163,7 +164,7 @@ pub use tidy::{fence_removed, remove_leftovers};
 pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
 pub use trial::{Holding, ignores_default_user, upgrade_with_parameters};
-pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTarget, upgrade};
+pub use upgrade::{UpgradeRequest, UpgradeTarget, upgrade};
 pub use upgrade_order::upgrade_order_warning;
 
 use crate::wanted::generation::Generation;

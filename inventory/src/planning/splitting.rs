@@ -102,7 +102,7 @@ impl SplitPlan {
 }
 
 /// Describes a split, for example `tablet 3 (slots 5461-8191) becomes tablets 3 and 12`.
-pub fn describe_split(place: &TabletPlace, child: TabletId) -> String {
+pub(crate) fn describe_split(place: &TabletPlace, child: TabletId) -> String {
     let TabletPlace { tablet, first_slot, last_slot, .. } = place;
     format!("tablet {tablet} (slots {}-{}) becomes tablets {tablet} and {child}", first_slot.0, last_slot.0)
 }

@@ -62,17 +62,17 @@ pub(super) struct Steps {
 }
 
 impl Steps {
-    pub fn host(&mut self, phase: Phase, host: &HostAddress, action: HostAction) {
+    pub(crate) fn host(&mut self, phase: Phase, host: &HostAddress, action: HostAction) {
         self.list.push((phase, host.clone(), None, action.into()));
     }
 
-    pub fn node(&mut self, phase: Phase, place: &ObservedNode<'_>, action: HostAction) {
+    pub(crate) fn node(&mut self, phase: Phase, place: &ObservedNode<'_>, action: HostAction) {
         self.list.push((phase, place.host.clone(), Some(place.node.clone()), action.into()));
     }
 
     /// Adds a cluster action, listed under the host of the first endpoint. Without endpoints, the step is
     /// omitted.
-    pub fn cluster_action(&mut self, phase: Phase, endpoints: Vec<Endpoint>, action: ClusterAction) {
+    pub(crate) fn cluster_action(&mut self, phase: Phase, endpoints: Vec<Endpoint>, action: ClusterAction) {
         if let Some(host) = endpoints.first().map(|endpoint| endpoint.host.clone()) {
             self.list.push((phase, host, None, Action::Cluster { endpoints, action }));
         }
@@ -80,13 +80,13 @@ impl Steps {
 
     /// Returns whether a step writes the node's configuration or certificate, which the node reads when it
     /// starts.
-    pub fn is_written(&self, node: &NodeName) -> bool {
+    pub(crate) fn is_written(&self, node: &NodeName) -> bool {
         self.actions_of(node).any(|action| {
             matches!(action, HostAction::WriteFile { .. } | HostAction::IssueCertificate { .. })
         })
     }
 
-    pub fn issues_certificate(&self, node: &NodeName) -> bool {
+    pub(crate) fn issues_certificate(&self, node: &NodeName) -> bool {
         self.actions_of(node).any(|action| matches!(action, HostAction::IssueCertificate { .. }))
     }
 
@@ -96,7 +96,7 @@ impl Steps {
     }
 
     /// Sorts and numbers the steps. Steps and phases both count from 1, and unused phases leave no gap.
-    pub fn into_numbered(mut self) -> Vec<Step> {
+    pub(crate) fn into_numbered(mut self) -> Vec<Step> {
         self.list.order_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         let mut phase = 0;
         let mut last = None;
@@ -123,23 +123,23 @@ pub(super) struct ObservedNode<'a> {
 
 impl ObservedNode<'_> {
     /// Returns what the host has reported about the node.
-    pub fn view(&self) -> NodeView {
+    pub(crate) fn view(&self) -> NodeView {
         self.facts.node(&self.node)
     }
 
     /// Returns the member number of a server, or `None` for a slave.
-    pub fn number(&self) -> Option<MemberNo> {
+    pub(crate) fn number(&self) -> Option<MemberNo> {
         match self.node {
             NodeName::Server(_, number) => Some(number),
             NodeName::Slave(..) => None,
         }
     }
 
-    pub fn endpoint(&self) -> Endpoint {
+    pub(crate) fn endpoint(&self) -> Endpoint {
         Endpoint { host: self.host.clone(), dir: self.dir() }
     }
 
-    pub fn dir(&self) -> String {
+    pub(crate) fn dir(&self) -> String {
         crate::wanted::model::node_dir(&self.facts.root, &self.node)
     }
 }

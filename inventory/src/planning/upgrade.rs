@@ -36,7 +36,7 @@ use crate::facts::observed::ObservedState;
 use crate::wanted::model::Inventory;
 
 /// The number of unused programs that a host keeps after an upgrade. The newest ones are kept.
-pub const PROGRAMS_KEPT: u32 = 2;
+pub(crate) const PROGRAMS_KEPT: u32 = 2;
 /// A server in a crash loop runs for a moment after each restart. It still counts as down if it was restarted
 /// this often and has crashed recently.
 const CRASH_LOOP_RESTARTS: u64 = 3;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::wanted::generation::Generation;
 
 /// The version of the inventory file format.
-pub const INVENTORY_VERSION: u32 = 1;
+pub(crate) const INVENTORY_VERSION: u32 = 1;
 /// The maximum number of seed servers in the configuration of a slave or of a joining server. One reachable
 /// seed is enough. Listing every server in every file would make the total size quadratic in the cluster
 /// size.

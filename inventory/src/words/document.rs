@@ -208,7 +208,7 @@ fn format_field_name(name: &str) -> String {
 }
 
 /// Formats a string as a YAML scalar. It stays unquoted only if YAML 1.1 and 1.2 both read it as a string.
-pub fn scalar(text: &str) -> String {
+pub(crate) fn scalar(text: &str) -> String {
     if is_plain(text) { text.to_owned() } else { quoted(text) }
 }
 

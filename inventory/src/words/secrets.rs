@@ -34,7 +34,7 @@ pub fn mask(text: &str) -> String {
 }
 
 /// Returns one line with its tokens and the values of its secret fields masked.
-pub fn mask_line(line: &str) -> String {
+pub(crate) fn mask_line(line: &str) -> String {
     let line = mask_fields(line);
     if line.contains(token::PREFIX) { mask_tokens(&line) } else { line }
 }

@@ -1,5 +1,7 @@
 //! Tests the inventory through its public interface, with commands as input and text as output.
 
+#![allow(unreachable_pub, reason = "a test exports nothing")]
+
 #[macro_use]
 mod changed;
 

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use crate::magazine::Magazine;
 use crate::size_class::{CLASSES, SizeClass};
 
-pub const DEPOT_MAX_BYTES: usize = 6 << 20;
+pub(crate) const DEPOT_MAX_BYTES: usize = 6 << 20;
 
-pub struct Depot {
+pub(crate) struct Depot {
     /// For each class, the top of a stack of magazines.
     stacks: [Mutex<Option<Magazine>>; CLASSES],
     /// Whether each stack has a magazine. A growing process checks this for every block.
@@ -23,7 +23,7 @@ pub struct Depot {
 }
 
 impl Depot {
-    pub const fn new() -> Depot {
+    pub(crate) const fn new() -> Depot {
         Depot {
             stacks: [const { Mutex::new(None) }; CLASSES],
             is_stocked: [const { AtomicBool::new(false) }; CLASSES],
@@ -33,7 +33,7 @@ impl Depot {
     }
 
     #[cold]
-    pub fn take(&self, class: SizeClass) -> Option<Magazine> {
+    pub(crate) fn take(&self, class: SizeClass) -> Option<Magazine> {
         if !self.is_stocked[class.0].load(Relaxed) {
             return None;
         }
@@ -47,7 +47,7 @@ impl Depot {
 
     /// Keeps a magazine, or returns its blocks to the system.
     #[cold]
-    pub fn put(&self, mut magazine: Magazine) {
+    pub(crate) fn put(&self, mut magazine: Magazine) {
         let class = magazine.class();
         let Ok(mut top) = self.stacks[class.0].try_lock() else { return };
         if !self.reserve(magazine.size_bytes()) {

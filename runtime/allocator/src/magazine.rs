@@ -8,7 +8,7 @@ use crate::size_class::{BLOCK_MAX_BYTES, SizeClass};
 
 const BLOCKS_MAX: usize = 60;
 /// Even the largest class needs two blocks, so that a magazine can be halved.
-pub const MAGAZINE_MAX_BYTES: usize = 2 * BLOCK_MAX_BYTES;
+pub(crate) const MAGAZINE_MAX_BYTES: usize = 2 * BLOCK_MAX_BYTES;
 
 struct Contents {
     count: usize,
@@ -21,7 +21,7 @@ struct Contents {
 
 /// Owns its contents and its blocks, and returns them to the system when it is dropped. A `Box` would come
 /// from the global allocator, which this type is a part of.
-pub struct Magazine(NonNull<Contents>);
+pub(crate) struct Magazine(NonNull<Contents>);
 
 // SAFETY: nothing else refers to the contents or the blocks, and any thread may free them.
 unsafe impl Send for Magazine {}
@@ -32,7 +32,7 @@ fn capacity_of(class: SizeClass) -> usize {
 
 impl Magazine {
     #[cold]
-    pub fn new(class: SizeClass) -> Option<Magazine> {
+    pub(crate) fn new(class: SizeClass) -> Option<Magazine> {
         // SAFETY: `Contents` is not zero-sized, and the new block has its size and alignment.
         unsafe {
             let contents = NonNull::new(System.alloc(Layout::new::<Contents>()))?.cast();
@@ -57,29 +57,29 @@ impl Magazine {
         unsafe { self.0.as_mut() }
     }
 
-    pub fn class(&self) -> SizeClass {
+    pub(crate) fn class(&self) -> SizeClass {
         self.contents().class
     }
 
-    pub fn next_mut(&mut self) -> &mut Option<Magazine> {
+    pub(crate) fn next_mut(&mut self) -> &mut Option<Magazine> {
         &mut self.contents_mut().next
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.contents().count == 0
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.contents().count == self.contents().capacity
     }
 
     /// Returns the memory of the blocks and of the magazine itself.
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         size_of::<Contents>() + self.contents().count * self.class().bytes()
     }
 
     #[inline]
-    pub fn pop(&mut self) -> Option<*mut u8> {
+    pub(crate) fn pop(&mut self) -> Option<*mut u8> {
         let contents = self.contents_mut();
         let (block, older) = contents.blocks.get(..contents.count)?.split_last()?;
         contents.count = older.len();
@@ -95,7 +95,7 @@ impl Magazine {
     ///
     /// The block must be unused and of the magazine's class.
     #[inline]
-    pub unsafe fn push(&mut self, block: *mut u8) {
+    pub(crate) unsafe fn push(&mut self, block: *mut u8) {
         let contents = self.contents_mut();
         contents.blocks[contents.count] = block;
         contents.count += 1;
@@ -103,7 +103,7 @@ impl Magazine {
 
     /// Moves the blocks that were freed first into a new magazine.
     #[cold]
-    pub fn take_older_half(&mut self) -> Option<Magazine> {
+    pub(crate) fn take_older_half(&mut self) -> Option<Magazine> {
         let mut older = Magazine::new(self.class())?;
         let (from, to) = (self.contents_mut(), older.contents_mut());
         (to.blocks, to.count) = (from.blocks, from.count / 2);

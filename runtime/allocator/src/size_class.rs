@@ -3,24 +3,24 @@
 use std::alloc::Layout;
 
 /// glibc adds a header of this size to a block, and rounds the sum up to `ALIGNMENT`.
-pub const HEADER_BYTES: usize = 8;
-pub const ALIGNMENT: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 8;
+pub(crate) const ALIGNMENT: usize = 16;
 /// Up to this size, the classes are glibc's own sizes and waste nothing.
 const FINE_MAX_BYTES: usize = 1024;
 /// The distance between larger classes. The pages of collections change their size with every edit.
 const COARSE_STEP_BYTES: usize = 64;
 /// The size of the largest class, with the header. It holds the largest head of a collection.
-pub const BLOCK_MAX_BYTES: usize = 4608;
-pub const CLASSES: usize = BLOCK_MAX_BYTES / ALIGNMENT + 1;
+pub(crate) const BLOCK_MAX_BYTES: usize = 4608;
+pub(crate) const CLASSES: usize = BLOCK_MAX_BYTES / ALIGNMENT + 1;
 
 /// A block's size with its header, in units of `ALIGNMENT`. It is at least 2 and less than `CLASSES`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct SizeClass(pub usize);
+pub(crate) struct SizeClass(pub usize);
 
 impl SizeClass {
     /// Returns `None` for a block that is not cached.
     #[inline]
-    pub fn of(layout: Layout) -> Option<SizeClass> {
+    pub(crate) fn of(layout: Layout) -> Option<SizeClass> {
         if layout.size() > BLOCK_MAX_BYTES - HEADER_BYTES || layout.align() > ALIGNMENT {
             return None;
         }
@@ -30,12 +30,12 @@ impl SizeClass {
     }
 
     #[inline]
-    pub fn bytes(self) -> usize {
+    pub(crate) fn bytes(self) -> usize {
         self.0 * ALIGNMENT
     }
 
     #[inline]
-    pub fn layout(self) -> Layout {
+    pub(crate) fn layout(self) -> Layout {
         // SAFETY: the alignment is a power of two, and the size is small.
         unsafe { Layout::from_size_align_unchecked(self.bytes() - HEADER_BYTES, ALIGNMENT) }
     }

@@ -44,9 +44,9 @@ const CHECKSUM_BYTES: usize = 32;
 const KEY_BYTES: usize = 32;
 const KEY_MODE: u32 = 0o600;
 
-pub type Digest = [u8; DIGEST_BYTES];
+pub(crate) type Digest = [u8; DIGEST_BYTES];
 /// The digest of a block that must never be reused.
-pub const NEVER: Digest = [0; DIGEST_BYTES];
+pub(crate) const NEVER: Digest = [0; DIGEST_BYTES];
 
 /// The HMAC key for block digests. It is stored next to the inventory, in `backup-blocks.key`. Without it,
 /// the digests cannot be used to test guesses about an encrypted backup.
@@ -88,7 +88,7 @@ impl BlocksKey {
 
 /// A group of consecutive records that is written or reused as a whole.
 #[derive(Debug, Default)]
-pub struct Block {
+pub(crate) struct Block {
     /// The records as they appear in the chunk, one per line.
     pub text: Vec<u8>,
     pub counted: RecordCounts,
@@ -99,7 +99,7 @@ pub struct Block {
 }
 
 impl Block {
-    pub fn push(&mut self, record: &ExportedRecord) {
+    pub(crate) fn push(&mut self, record: &ExportedRecord) {
         serde_json::to_writer(&mut self.text, record).expect("a record is plain data");
         self.text.push(b'\n');
         self.counted.take(record);
@@ -107,7 +107,7 @@ impl Block {
         self.decide_end(&record.key.to_bytes().unwrap_or_default());
     }
 
-    pub fn push_string(&mut self, string: &PackedString<'_>) {
+    pub(crate) fn push_string(&mut self, string: &PackedString<'_>) {
         string.write_line(&mut self.text);
         let expiring = u64::from(string.attributes.expires_at_ms.is_some());
         self.counted +=
@@ -116,7 +116,7 @@ impl Block {
     }
 
     /// Empties the block, and keeps its buffer unless a large record has enlarged it.
-    pub fn cleared(mut self) -> Block {
+    pub(crate) fn cleared(mut self) -> Block {
         self.text.clear();
         self.text.shrink_to(2 * TEXT_BYTES_MAX);
         Block { text: self.text, ..Block::default() }
@@ -130,32 +130,32 @@ impl Block {
 
     /// Returns whether the next record must start a new block. Only the second record of a collection reveals
     /// that it has several parts, so that record joins the block of the first.
-    pub fn is_full(&self, next_continues: bool) -> bool {
+    pub(crate) fn is_full(&self, next_continues: bool) -> bool {
         self.counted.records > 0 && if next_continues { self.is_part } else { self.ends || self.is_part }
     }
 
-    pub fn digest(&self, key: &BlocksKey, namespace: &Namespace) -> Digest {
+    pub(crate) fn digest(&self, key: &BlocksKey, namespace: &Namespace) -> Digest {
         if self.is_part { NEVER } else { key.digest(namespace, &self.text) }
     }
 }
 
 /// The digest and record count of each block of one chunk, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Blocks {
+pub(crate) struct Blocks {
     entries: Vec<(Digest, u8)>,
 }
 
 impl Blocks {
-    pub fn push(&mut self, digest: Digest, records: u64) {
+    pub(crate) fn push(&mut self, digest: Digest, records: u64) {
         self.entries.push((digest, records as u8));
     }
 
-    pub fn records(&self) -> u64 {
+    pub(crate) fn records(&self) -> u64 {
         self.entries.iter().map(|(_, records)| u64::from(*records)).sum()
     }
 
     /// Returns the reusable blocks, each as its digest, the index of its first record and its record count.
-    pub fn known(&self) -> impl Iterator<Item = (Digest, u64, u64)> {
+    pub(crate) fn known(&self) -> impl Iterator<Item = (Digest, u64, u64)> {
         let numbered = self.entries.iter().scan(0, |next, (digest, records)| {
             let first = *next;
             *next += u64::from(*records);
@@ -165,7 +165,7 @@ impl Blocks {
     }
 
     /// Encodes the digest file. `chunk` is the SHA-256 of the chunk's file, which ties the two together.
-    pub fn to_bytes(&self, chunk: &str) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self, chunk: &str) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.entries.len() * ENTRY_BYTES + CHECKSUM_BYTES);
         for (digest, records) in &self.entries {
             bytes.extend_from_slice(digest);
@@ -177,7 +177,7 @@ impl Blocks {
     }
 
     /// Decodes a digest file. Returns `None` if it is damaged or belongs to another chunk.
-    pub fn parse(bytes: &[u8], chunk: &str) -> Option<Blocks> {
+    pub(crate) fn parse(bytes: &[u8], chunk: &str) -> Option<Blocks> {
         let (entries, end) = bytes.split_at_checked(bytes.len().checked_sub(CHECKSUM_BYTES)?)?;
         if blocks_checksum(entries, chunk) != end || entries.len() % ENTRY_BYTES != 0 {
             return None;

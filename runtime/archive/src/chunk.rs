@@ -56,7 +56,7 @@ pub struct Chunk {
 impl Chunk {
     /// Returns whether the file names follow dkc's pattern, so that they cannot point outside the backup's
     /// location.
-    pub fn is_name_sound(&self) -> bool {
+    pub(crate) fn is_name_sound(&self) -> bool {
         let is_kept_valid = |kept: &ChunkReference| {
             super::check_name(&kept.of).is_ok()
                 && kept.runs.as_ref().is_none_or(|runs| stem(&runs.file, &[KEPT_SUFFIX]).is_some())
@@ -65,7 +65,7 @@ impl Chunk {
     }
 
     /// Returns the name of the file with this chunk's block digests.
-    pub fn blocks_file(&self) -> String {
+    pub(crate) fn blocks_file(&self) -> String {
         let stem = stem(&self.file, &[SUFFIX, SEALED_SUFFIX]).unwrap_or_default();
         format!("{stem}{BLOCKS_SUFFIX}")
     }
@@ -76,7 +76,7 @@ fn stem_of(tablet: TabletId, number: usize) -> String {
 }
 
 /// Returns the name of a file that lists the reused records of an earlier chunk.
-pub fn kept_file(tablet: TabletId, number: usize) -> String {
+pub(crate) fn kept_file(tablet: TabletId, number: usize) -> String {
     stem_of(tablet, number) + KEPT_SUFFIX
 }
 
@@ -87,7 +87,7 @@ fn stem<'n>(name: &'n str, suffixes: &[&str]) -> Option<&'n str> {
 }
 
 /// Returns whether this is the name of a chunk or of one of its companion files.
-pub fn is_name_of_chunk(name: &str) -> bool {
+pub(crate) fn is_name_of_chunk(name: &str) -> bool {
     stem(name, &[SUFFIX, SEALED_SUFFIX, BLOCKS_SUFFIX, KEPT_SUFFIX]).is_some()
 }
 
@@ -151,7 +151,7 @@ impl<F: Read> Read for HashingStream<F> {
     }
 }
 
-pub struct ChunkWriter {
+pub(crate) struct ChunkWriter {
     path: PathBuf,
     out: zstd::Encoder<'static, EncryptingWriter<HashingStream<Box<dyn NewFile>>>>,
     chunk: Chunk,
@@ -162,7 +162,7 @@ pub struct ChunkWriter {
 
 impl ChunkWriter {
     /// Creates a chunk, replacing any file that an interrupted attempt has left.
-    pub fn create(
+    pub(crate) fn create(
         store: &dyn Store,
         tablet: TabletId,
         number: usize,
@@ -184,7 +184,7 @@ impl ChunkWriter {
         Ok(writer)
     }
 
-    pub fn namespace(&self) -> &Namespace {
+    pub(crate) fn namespace(&self) -> &Namespace {
         &self.chunk.namespace
     }
 
@@ -193,7 +193,7 @@ impl ChunkWriter {
         self.out.write_all(text).map_err(ArchiveError::file("write", &self.path))
     }
 
-    pub fn block(&mut self, block: &Block, digest: Digest) -> Result<(), ArchiveError> {
+    pub(crate) fn block(&mut self, block: &Block, digest: Digest) -> Result<(), ArchiveError> {
         self.chunk.records += block.counted.records;
         self.chunk.keys += block.counted.keys;
         self.chunk.expiring += block.counted.expiring;
@@ -202,7 +202,7 @@ impl ChunkWriter {
     }
 
     /// Finishes the chunk. Its content is then durable, but its directory entry needs [`Store::sync`].
-    pub fn finish(mut self) -> Result<(Chunk, Blocks), ArchiveError> {
+    pub(crate) fn finish(mut self) -> Result<(Chunk, Blocks), ArchiveError> {
         self.lines(lines::end_line(self.chunk.records).as_bytes())?;
         let failed = || ArchiveError::file("write", &self.path);
         let sum = self.out.finish().and_then(EncryptingWriter::finish).map_err(failed())?;
@@ -217,7 +217,7 @@ impl ChunkWriter {
 
 /// Checks the file's size and digest against the manifest. It needs no key, because it does not decode the
 /// records. Returns the digests of the file's pieces.
-pub fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<Pieces, ArchiveError> {
+pub(crate) fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<Pieces, ArchiveError> {
     let (path, file) = open_chunk_file(store, chunk)?;
     let mut sum = HashingStream::new(file);
     io::copy(&mut BufReader::with_capacity(READ_BUFFER_BYTES, &mut sum), &mut io::sink())
@@ -330,7 +330,7 @@ impl<'c> ChunkReader<'c> {
     }
 
     /// Returns the next record and the length of its line in bytes.
-    pub fn next_record(&mut self) -> Result<Option<(ExportedRecord, usize)>, ArchiveError> {
+    pub(crate) fn next_record(&mut self) -> Result<Option<(ExportedRecord, usize)>, ArchiveError> {
         loop {
             self.line.clear();
             let read = (&mut self.from).take(LINE_MAX_BYTES + 1).read_until(b'\n', &mut self.line);

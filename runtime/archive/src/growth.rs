@@ -22,7 +22,7 @@ pub fn exceeds_shown(shown: u64, now: u64) -> bool {
 }
 
 /// Counts a record as if its key were new. That needs no lookup, and gives an upper bound.
-pub fn add_as_new(growth: &mut Growth, namespace: &Namespace, record: &ExportedRecord, now_ms: u64) {
+pub(crate) fn add_as_new(growth: &mut Growth, namespace: &Namespace, record: &ExportedRecord, now_ms: u64) {
     growth.add(namespace, &record.key.to_bytes().unwrap_or_default(), quota_bytes(record, now_ms), 0);
 }
 

@@ -16,7 +16,7 @@ use super::store::Store;
 use super::{ArchiveError, Backup, RecordCounts};
 
 /// The parent's chunks of one tablet, and the blocks in them that are still unchanged.
-pub struct Reuse {
+pub(crate) struct Reuse {
     chunks: Vec<ReusedChunk>,
     /// For each reusable block, the index of its chunk and of its first record.
     known: HashMap<Digest, (usize, u32)>,
@@ -35,7 +35,7 @@ struct ReusedChunk {
 
 impl Reuse {
     /// Checks the parent's files of this tablet, and adds an error to `damage` for each damaged file.
-    pub fn from_parent(
+    pub(crate) fn from_parent(
         parent: &Backup,
         tablet: TabletId,
         damage: &mut Vec<ArchiveError>,
@@ -80,7 +80,7 @@ impl Reuse {
     }
 
     /// Returns whether the parent has a block with this digest, and marks it as reused if so.
-    pub fn take(&mut self, digest: &Digest, block: RecordCounts) -> bool {
+    pub(crate) fn take(&mut self, digest: &Digest, block: RecordCounts) -> bool {
         // A digest matches at most once, because two equal blocks would contain the same keys.
         let Some((number, first)) = self.known.remove(digest) else { return false };
         let reused = &mut self.chunks[number];
@@ -91,7 +91,7 @@ impl Reuse {
 
     /// Writes the runs files and returns the manifest entries of the reused chunks. `number` is the first
     /// unused file number of this tablet.
-    pub fn finish(self, store: &dyn Store, number: usize) -> Result<Vec<Chunk>, ArchiveError> {
+    pub(crate) fn finish(self, store: &dyn Store, number: usize) -> Result<Vec<Chunk>, ArchiveError> {
         let kept = self.chunks.into_iter().filter(|reused| !reused.ranges.is_empty());
         let chunk = |(reused, number): (ReusedChunk, usize)| {
             let RecordCounts { records, keys, expiring, .. } = reused.counted;

@@ -94,7 +94,7 @@ impl Lines {
     }
 
     /// Fails if the export has ended before line `number`.
-    pub fn check_open(&self, number: u64) -> Result<(), String> {
+    pub(crate) fn check_open(&self, number: u64) -> Result<(), String> {
         if self.has_end {
             Err(format!("line {number}: something follows the end of the export"))
         } else {
@@ -103,12 +103,12 @@ impl Lines {
     }
 
     /// Counts a record that the caller has parsed.
-    pub fn count_record(&mut self) {
+    pub(crate) fn count_record(&mut self) {
         self.records += 1;
     }
 
     /// Checks the number of records that the last line states.
-    pub fn take_end(&mut self, number: u64, records: u64) -> Result<(), String> {
+    pub(crate) fn take_end(&mut self, number: u64, records: u64) -> Result<(), String> {
         if records != self.records {
             let found = self.records;
             return Err(format!("line {number}: the export has {records} records, but {found} are here"));
@@ -118,7 +118,7 @@ impl Lines {
     }
 
     /// Checks that the header comes first and that this release reads its format.
-    pub fn take_header(&mut self, number: u64, header: Header) -> Result<(), String> {
+    pub(crate) fn take_header(&mut self, number: u64, header: Header) -> Result<(), String> {
         let format = header.format;
         if format > FORMAT {
             return Err(format!(

@@ -136,7 +136,7 @@ impl Manifest {
     }
 
     /// Reads the manifest in a folder of the store. `folder` is empty or ends with a slash.
-    pub fn read_in(store: &dyn Store, folder: &str) -> Result<Manifest, ArchiveError> {
+    pub(crate) fn read_in(store: &dyn Store, folder: &str) -> Result<Manifest, ArchiveError> {
         let file = format!("{folder}{MANIFEST}");
         let path = store.path(&file);
         let damaged = |why: String| ArchiveError::Damaged { path: path.clone(), why };

@@ -168,17 +168,21 @@ pub(crate) struct Listings<'a> {
 }
 
 impl<'a> Listings<'a> {
-    pub fn new(place: &'a BackupLocation) -> Self {
+    pub(crate) fn new(place: &'a BackupLocation) -> Self {
         Listings { place, files: BTreeMap::new() }
     }
 
     /// Returns whether all files of a backup can be used, and all its chunks have their recorded sizes.
-    pub fn has_files_of(&mut self, name: &str, manifest: &Manifest) -> Result<bool, ArchiveError> {
+    pub(crate) fn has_files_of(&mut self, name: &str, manifest: &Manifest) -> Result<bool, ArchiveError> {
         Ok(self.fault_of(name, manifest)?.is_none())
     }
 
     /// Returns the fault of the first file that a restore of this backup could not use.
-    pub fn fault_of(&mut self, name: &str, manifest: &Manifest) -> Result<Option<Fault>, ArchiveError> {
+    pub(crate) fn fault_of(
+        &mut self,
+        name: &str,
+        manifest: &Manifest,
+    ) -> Result<Option<Fault>, ArchiveError> {
         for chunk in &manifest.chunks {
             let containing_backup = chunk.kept.as_ref().map_or(name, |kept| kept.of.as_str());
             let mut fault = self.fault(containing_backup, &chunk.file, |bytes| bytes == chunk.bytes)?;
@@ -192,7 +196,7 @@ impl<'a> Listings<'a> {
         Ok(None)
     }
 
-    pub fn files(&mut self, backup: &str) -> Result<&Files, ArchiveError> {
+    pub(crate) fn files(&mut self, backup: &str) -> Result<&Files, ArchiveError> {
         Ok(match self.files.entry(backup.to_owned()) {
             Entry::Occupied(listed) => listed.into_mut(),
             Entry::Vacant(new) => new.insert(usable::files(&*self.place.join(backup).open()?, true)?),

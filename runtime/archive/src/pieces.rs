@@ -47,14 +47,14 @@ impl RunningHash {
 
 /// Records the digests of the pieces during the first read.
 #[derive(Default)]
-pub struct PieceRecorder {
+pub(crate) struct PieceRecorder {
     hash: RunningHash,
     piece_bytes: usize,
     pieces: Pieces,
 }
 
 impl PieceRecorder {
-    pub fn record(&mut self, mut bytes: &[u8]) {
+    pub(crate) fn record(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (now, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES - self.piece_bytes));
             self.hash.update(now);
@@ -72,12 +72,12 @@ impl PieceRecorder {
     }
 
     /// Returns the SHA-256 of all bytes so far.
-    pub fn digest(&self) -> [u8; 32] {
+    pub(crate) fn digest(&self) -> [u8; 32] {
         self.hash.digest()
     }
 
     /// Returns the digests of all pieces so far, including a final partial piece.
-    pub fn pieces(&self) -> Pieces {
+    pub(crate) fn pieces(&self) -> Pieces {
         let mut pieces = self.pieces.clone();
         if self.piece_bytes > 0 {
             pieces.0.push(self.digest());
@@ -87,7 +87,7 @@ impl PieceRecorder {
 }
 
 /// A reader for the second read. It fails at the first piece that differs from its recorded digest.
-pub struct VerifyingReader<F> {
+pub(crate) struct VerifyingReader<F> {
     inner: F,
     wanted: std::vec::IntoIter<[u8; 32]>,
     hash: RunningHash,
@@ -97,7 +97,7 @@ pub struct VerifyingReader<F> {
 }
 
 impl<F: Read> VerifyingReader<F> {
-    pub fn new(inner: F, wanted: Pieces) -> VerifyingReader<F> {
+    pub(crate) fn new(inner: F, wanted: Pieces) -> VerifyingReader<F> {
         let (wanted, piece) = (wanted.0.into_iter(), Vec::new());
         VerifyingReader { inner, wanted, hash: RunningHash::default(), piece, given: 0 }
     }

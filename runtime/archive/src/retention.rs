@@ -43,7 +43,7 @@ pub fn decide(rules: &Rules, backups: &[Candidate], held: &BTreeSet<String>) -> 
 }
 
 /// Like [`decide`], and also keeps `first_bases`, with which the windows of continuous backups start.
-pub fn decide_with_bases(
+pub(crate) fn decide_with_bases(
     rules: &Rules,
     backups: &[Candidate],
     held: &BTreeSet<String>,

@@ -21,7 +21,7 @@ impl Selection<'_> {
         self.has_namespace(&chunk.namespace)
     }
 
-    pub fn has_namespace(&self, namespace: &Namespace) -> bool {
+    pub(crate) fn has_namespace(&self, namespace: &Namespace) -> bool {
         self.namespace
             .is_none_or(|only| only == namespace || self.prefixes.is_empty() && only.settings() == *namespace)
     }

@@ -40,7 +40,7 @@ pub struct BackupProgress {
 
 /// Returns whether a file name belongs to a backup, finished or not. That includes the temporary file that
 /// an interrupted [`Store::replace`] leaves behind.
-pub fn is_backup_file(name: &str) -> bool {
+pub(crate) fn is_backup_file(name: &str) -> bool {
     let name = name.trim_start_matches('.');
     let name = name.split_once(PART).map_or(name, |(replaced, _)| replaced);
     let name = store::usable::marked_file(name).unwrap_or(name);

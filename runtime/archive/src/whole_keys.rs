@@ -6,13 +6,13 @@ use dkc_kv::rdb::file::SavedKey;
 
 /// Holds the key whose records are being read.
 #[derive(Default)]
-pub struct KeyAssembler {
+pub(crate) struct KeyAssembler {
     current: Option<SavedKey>,
 }
 
 impl KeyAssembler {
     /// Adds a record, and returns the previous key if this record starts another one.
-    pub fn add(&mut self, record: &ExportedRecord) -> Result<Option<SavedKey>, String> {
+    pub(crate) fn add(&mut self, record: &ExportedRecord) -> Result<Option<SavedKey>, String> {
         let key = record.key.to_bytes().map_err(|error| error.to_string())?.into();
         let ValuePart { content, field_expiries } = record.content.decode()?;
         if let Some(SavedKey { content: Some(before), field_expiries: times, .. }) = &mut self.current
@@ -35,7 +35,7 @@ impl KeyAssembler {
     }
 
     /// Returns the last key.
-    pub fn finish(&mut self) -> Option<SavedKey> {
+    pub(crate) fn finish(&mut self) -> Option<SavedKey> {
         self.current.take()
     }
 }

@@ -17,12 +17,12 @@ const SLOTS: usize = 1024;
 static TABLE: [OnceLock<Name>; SLOTS] = [const { OnceLock::new() }; SLOTS];
 
 #[derive(Clone)]
-pub enum InternedName {
+pub(crate) enum InternedName {
     Static(&'static Name),
     Counted(Arc<Name>),
 }
 
-pub struct Name {
+pub(crate) struct Name {
     text: Box<str>,
     /// See `Namespace::tag_hash`.
     tag_hash: Option<u64>,
@@ -37,7 +37,7 @@ impl Name {
 
 /// Returns the text between the braces with which a name begins.
 #[inline]
-pub fn tag_of(name: &str) -> Option<&str> {
+pub(crate) fn tag_of(name: &str) -> Option<&str> {
     let rest = name.strip_prefix('{')?;
     rest.get(..rest.bytes().position(|byte| byte == b'}')?)
 }
@@ -48,11 +48,11 @@ fn slot_for(name: &[u8]) -> &'static OnceLock<Name> {
 
 impl InternedName {
     /// Returns the name if the table has it.
-    pub fn find(name: &[u8]) -> Option<InternedName> {
+    pub(crate) fn find(name: &[u8]) -> Option<InternedName> {
         slot_for(name).get().filter(|known| known.text.as_bytes() == name).map(InternedName::Static)
     }
 
-    pub fn new(name: &str) -> InternedName {
+    pub(crate) fn new(name: &str) -> InternedName {
         match slot_for(name.as_bytes()).get_or_init(|| Name::new(name)) {
             known if *known.text == *name => InternedName::Static(known),
             _ => InternedName::Counted(Arc::new(Name::new(name))),
@@ -60,7 +60,7 @@ impl InternedName {
     }
 
     #[inline]
-    pub fn tag_hash(&self) -> Option<u64> {
+    pub(crate) fn tag_hash(&self) -> Option<u64> {
         self.name().tag_hash
     }
 

@@ -26,7 +26,7 @@ pub const ISSUER_RENEW_DAYS: i64 = 180;
 /// Certificates are backdated by this many seconds, so that a node whose clock is behind accepts a new one.
 pub const CLOCK_TOLERANCE_S: i64 = 3600;
 /// The maximum lifetime of a renewed certificate in seconds, even if its predecessor's was longer.
-pub const LEAF_MAX_S: i64 = LEAF_DAYS * DAY_S + CLOCK_TOLERANCE_S;
+pub(crate) const LEAF_MAX_S: i64 = LEAF_DAYS * DAY_S + CLOCK_TOLERANCE_S;
 /// The maximum length of a certificate chain, which is a leaf and its issuer.
 pub const CHAIN_MAX: usize = 2;
 /// The maximum size of a signing request. It is far more than a P-256 key needs.
@@ -67,7 +67,7 @@ pub enum CertificateRole {
 impl CertificateRole {
     /// Parses the form that `Display` writes. Returns `None` for unknown roles, such as roles of later
     /// releases.
-    pub fn from_word(word: &str) -> Option<CertificateRole> {
+    pub(crate) fn from_word(word: &str) -> Option<CertificateRole> {
         match word {
             "server" => Some(CertificateRole::Server),
             "slave" => Some(CertificateRole::Slave),

@@ -26,7 +26,7 @@ pub const TOKEN_TEXT_MAX_BYTES: usize = 4096;
 /// The maximum number of servers in a token. One reachable server is enough to find the others.
 pub const TOKEN_SERVERS_MAX: usize = 8;
 /// The maximum number of CAs in a token. There are two while the CA is being rotated.
-pub const TOKEN_AUTHORITIES_MAX: usize = 2;
+pub(crate) const TOKEN_AUTHORITIES_MAX: usize = 2;
 /// The prefix of every token's text.
 pub const PREFIX: &str = "dkc-token-1.";
 const CHECKSUM_BYTES: usize = 8;

@@ -21,8 +21,6 @@ pub const LOG_FORMAT: u32 = 1;
 pub const STATE_FORMAT_OLDEST: u32 = 1;
 /// The state format that stores collections as trees.
 pub const STATE_FORMAT_TREES: u32 = Capability::Trees.state_format();
-/// The state format of a cluster that has or had a standby, or is or was one.
-pub const STATE_FORMAT_STANDBY: u32 = Capability::Standby.state_format();
 /// The state format of a standby that has followed the rename of a large key. A server also has it while one
 /// of its replicas has lost rows.
 pub const STATE_FORMAT_SWAPS: u32 = Capability::Swaps.state_format();

@@ -146,7 +146,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a `bool`, followed by a u64 if it is true.
     #[inline]
-    pub fn option_u64(&mut self) -> Result<Option<u64>, BadBytes> {
+    pub(crate) fn option_u64(&mut self) -> Result<Option<u64>, BadBytes> {
         Ok(if self.bool()? { Some(self.u64()?) } else { None })
     }
 }

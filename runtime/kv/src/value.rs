@@ -175,22 +175,22 @@ pub const FAULTS: [Fault; 18] = [
 ];
 
 mod tag {
-    pub const NIL: u8 = 0;
-    pub const NIL_ARRAY: u8 = 1;
-    pub const WORD: u8 = 2;
-    pub const INTEGER: u8 = 3;
-    pub const DOUBLE: u8 = 4;
-    pub const TEXT: u8 = 5;
-    pub const ARRAY: u8 = 6;
-    pub const SET: u8 = 7;
-    pub const MAP: u8 = 8;
-    pub const REMAINING_S: u8 = 9;
-    pub const REMAINING_MS: u8 = 10;
-    pub const FAULT: u8 = 11;
-    pub const PAIRS: u8 = 12;
-    pub const ERROR: u8 = 13;
-    pub const KEYED: u8 = 14;
-    pub const BOOLEAN: u8 = 15;
+    pub(crate) const NIL: u8 = 0;
+    pub(crate) const NIL_ARRAY: u8 = 1;
+    pub(crate) const WORD: u8 = 2;
+    pub(crate) const INTEGER: u8 = 3;
+    pub(crate) const DOUBLE: u8 = 4;
+    pub(crate) const TEXT: u8 = 5;
+    pub(crate) const ARRAY: u8 = 6;
+    pub(crate) const SET: u8 = 7;
+    pub(crate) const MAP: u8 = 8;
+    pub(crate) const REMAINING_S: u8 = 9;
+    pub(crate) const REMAINING_MS: u8 = 10;
+    pub(crate) const FAULT: u8 = 11;
+    pub(crate) const PAIRS: u8 = 12;
+    pub(crate) const ERROR: u8 = 13;
+    pub(crate) const KEYED: u8 = 14;
+    pub(crate) const BOOLEAN: u8 = 15;
 }
 
 /// Returns the members of a small set of integers in the order of their values, in which Redis lists them.

@@ -13,21 +13,21 @@ use super::protocol::Protocol;
 const KEYS_AT_ONCE: usize = 1024;
 
 /// A bitmap with one bit for each key.
-pub struct WrittenKeys(Vec<AtomicU64>);
+pub(crate) struct WrittenKeys(Vec<AtomicU64>);
 
 impl WrittenKeys {
     /// Creates a bitmap for the key numbers below `keys`. With 0, no keys are recorded.
-    pub fn below(keys: u64) -> Self {
+    pub(crate) fn below(keys: u64) -> Self {
         WrittenKeys((0..keys.div_ceil(64)).map(|_| AtomicU64::new(0)).collect())
     }
 
-    pub fn note(&self, key: u64) {
+    pub(crate) fn note(&self, key: u64) {
         if let Some(bits) = self.0.get((key / 64) as usize) {
             bits.fetch_or(1 << (key % 64), Relaxed);
         }
     }
 
-    pub async fn remove(&self, target: &str, protocol: Protocol, timeout: Duration) -> io::Result<()> {
+    pub(crate) async fn remove(&self, target: &str, protocol: Protocol, timeout: Duration) -> io::Result<()> {
         let mut stream = BufReader::new(TcpStream::connect(target).await?);
         let verb = if protocol == Protocol::Memcache { "delete" } else { "DEL" };
         let (mut requests, mut count) = (Vec::new(), 0);

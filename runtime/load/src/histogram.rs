@@ -34,7 +34,7 @@ impl Histogram {
     }
 
     /// Returns the latency at the quantile `share`, which is between 0 and 1.
-    pub fn percentile_us(&self, share: f64) -> u64 {
+    pub(crate) fn percentile_us(&self, share: f64) -> u64 {
         self.0.value_at_quantile(share).min(self.0.max())
     }
 }

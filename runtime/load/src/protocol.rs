@@ -17,13 +17,13 @@ pub enum Protocol {
 
 /// Whether a reply reports success or an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplyStatus {
+pub(crate) enum ReplyStatus {
     Answered,
     Error,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReplyKind {
+pub(crate) struct ReplyKind {
     pub length: usize,
     pub seen: ReplyStatus,
     /// Whether this is the reply to a read. If so, `values` counts the hits, and the other keys were misses.
@@ -32,7 +32,7 @@ pub struct ReplyKind {
 }
 
 /// Appends a request that reads one or several keys.
-pub fn write_get(protocol: Protocol, out: &mut Vec<u8>, keys: &[String]) {
+pub(crate) fn write_get(protocol: Protocol, out: &mut Vec<u8>, keys: &[String]) {
     match protocol {
         Protocol::Memcache => {
             out.extend_from_slice(b"get");
@@ -53,7 +53,7 @@ pub fn write_get(protocol: Protocol, out: &mut Vec<u8>, keys: &[String]) {
     }
 }
 
-pub fn write_set(protocol: Protocol, out: &mut Vec<u8>, key: &str, value: &[u8]) {
+pub(crate) fn write_set(protocol: Protocol, out: &mut Vec<u8>, key: &str, value: &[u8]) {
     let mut head = String::new();
     match protocol {
         Protocol::Memcache => {
@@ -76,7 +76,7 @@ fn append_all(out: &mut Vec<u8>, parts: &[&str]) {
 }
 
 /// Parses the first reply in `bytes`. Returns `None` if it is incomplete.
-pub fn next_answer(protocol: Protocol, bytes: &[u8]) -> Option<ReplyKind> {
+pub(crate) fn next_answer(protocol: Protocol, bytes: &[u8]) -> Option<ReplyKind> {
     match protocol {
         Protocol::Memcache => next_memcache_reply(bytes),
         Protocol::Redis => next_redis_reply(bytes),

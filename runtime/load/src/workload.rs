@@ -7,14 +7,14 @@ const POOL_SLACK_BYTES: usize = 16 * 1024 * 1024;
 const PERMUTATION_PRIME: u64 = 2_654_435_761;
 
 /// An xorshift64 generator. Keys only need to be well spread, so it need not be unpredictable.
-pub struct Generator(u64);
+pub(crate) struct Generator(u64);
 
 impl Generator {
-    pub fn of_client(client: u32) -> Generator {
+    pub(crate) fn of_client(client: u32) -> Generator {
         Generator(0x9E37_79B9_7F4A_7C15u64.wrapping_mul(u64::from(client) + 1))
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
@@ -22,13 +22,13 @@ impl Generator {
     }
 
     /// Draws a number below `keys` uniformly.
-    pub fn uniform_key(&mut self, keys: u64) -> u64 {
+    pub(crate) fn uniform_key(&mut self, keys: u64) -> u64 {
         self.next() % keys
     }
 
     /// Draws a number below `keys` following Zipf's law: the n-th most popular key is drawn in proportion to
     /// about 1/n. Popular keys are scattered, so that they are not neighbours on disk.
-    pub fn skewed_key(&mut self, keys: u64) -> u64 {
+    pub(crate) fn skewed_key(&mut self, keys: u64) -> u64 {
         let fraction = (self.next() >> 11) as f64 / (1u64 << 53) as f64;
         let rank = ((keys + 1) as f64).powf(fraction) as u64 - 1;
         rank.min(keys - 1) * PERMUTATION_PRIME % keys
@@ -36,25 +36,25 @@ impl Generator {
 }
 
 /// The values that all clients of a load write.
-pub struct Values {
+pub(crate) struct Values {
     pool: Vec<u8>,
     value_bytes: usize,
 }
 
 impl Values {
     /// Creates a single value that repeats the letter x.
-    pub fn repeated(value_bytes: usize) -> Values {
+    pub(crate) fn repeated(value_bytes: usize) -> Values {
         Values { pool: vec![b'x'; value_bytes], value_bytes }
     }
 
     /// Creates values that a store cannot compress.
-    pub fn random(value_bytes: usize) -> Values {
+    pub(crate) fn random(value_bytes: usize) -> Values {
         let mut generator = Generator::of_client(u32::MAX);
         let bytes = std::iter::repeat_with(|| generator.next().to_le_bytes()).flatten();
         Values { pool: bytes.take(value_bytes + POOL_SLACK_BYTES).collect(), value_bytes }
     }
 
-    pub fn pick(&self, generator: &mut Generator) -> &[u8] {
+    pub(crate) fn pick(&self, generator: &mut Generator) -> &[u8] {
         let starts = self.pool.len() - self.value_bytes + 1;
         &self.pool[generator.next() as usize % starts..][..self.value_bytes]
     }

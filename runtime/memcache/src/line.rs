@@ -24,7 +24,7 @@ pub(super) struct Line {
 
 impl Line {
     /// Splits the line in `buffer[..end]`, whose last byte is the newline.
-    pub fn split(buffer: &[u8], end: usize) -> Line {
+    pub(crate) fn split(buffer: &[u8], end: usize) -> Line {
         let mut text = &buffer[..end - 1];
         text = text.strip_suffix(b"\r").unwrap_or(text);
         text = &text[..memchr(0, text).unwrap_or(text.len())];

@@ -10,7 +10,7 @@ use crate::testing::Server;
 use crate::*;
 
 /// Checks the reply to `sent` for every split into two pieces, and for input that arrives byte by byte.
-pub fn check(sent: &[u8], want: &[u8]) {
+pub(crate) fn check(sent: &[u8], want: &[u8]) {
     let want = want.escape_ascii().to_string();
     let shown = sent[..sent.len().min(80)].escape_ascii();
     for split_at in 0..sent.len() {

@@ -37,7 +37,7 @@ use crate::{NetError, connection, stream};
 pub const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of requests in flight on one connection. Further requests fail. It is far above the
 /// number of requests that callers allow themselves.
-pub const PENDING_MAX: usize = 65_536;
+pub(crate) const PENDING_MAX: usize = 65_536;
 /// The interval at which silence and deadlines are checked. Deadlines are only this precise.
 const TICK: Duration = Duration::from_millis(250);
 /// The number of silent ticks after which the client sends a Ping.
@@ -239,7 +239,7 @@ impl Client {
     }
 
     /// Connects like [`Client::connect`], and records round trips, packet loss and silence in `quality`.
-    pub async fn connect_measured(
+    pub(crate) async fn connect_measured(
         tls: &Tls,
         alpn: Alpn,
         target: &Target,

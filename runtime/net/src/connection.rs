@@ -46,9 +46,9 @@ const EMPTY_POLLS_MAX: usize = 4;
 const COLLECT_TIME_MAX: Duration = Duration::from_micros(300);
 /// [`Sender::ready`] waits while more bytes than this are queued. The value is large enough to keep a link
 /// busy, and small enough to allow thousands of connections.
-pub const QUEUE_SOFT_MAX_BYTES: usize = 4 * 1024 * 1024;
+pub(crate) const QUEUE_SOFT_MAX_BYTES: usize = 4 * 1024 * 1024;
 /// [`Sender::send`] fails while more bytes than this are queued. Two frames of the maximum size fit.
-pub const QUEUE_MAX_BYTES: usize = 2 * FRAME_MAX_BYTES;
+pub(crate) const QUEUE_MAX_BYTES: usize = 2 * FRAME_MAX_BYTES;
 /// [`Sender::has_room_for_large`] is false while more bytes than this are queued. The rest of
 /// `QUEUE_MAX_BYTES` is left for small replies, so that a few large replies cannot make all other requests
 /// fail.
@@ -311,7 +311,7 @@ impl Sender {
     }
 
     /// Returns the number of non-empty reads so far. A count that stops growing indicates a silent peer.
-    pub fn received_count(&self) -> u64 {
+    pub(crate) fn received_count(&self) -> u64 {
         self.shared.received_count.load(Ordering::Relaxed)
     }
 

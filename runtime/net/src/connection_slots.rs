@@ -91,16 +91,16 @@ struct SlotHolder {
 }
 
 impl ConnectionSlots {
-    pub fn new(connections_max: u32) -> ConnectionSlots {
+    pub(crate) fn new(connections_max: u32) -> ConnectionSlots {
         let connections_max = Arc::new(AtomicU32::new(connections_max));
         ConnectionSlots(Arc::new(Inner { connections_max, count: Arc::default(), taken: Mutex::default() }))
     }
 
-    pub fn count(&self) -> Arc<AtomicU32> {
+    pub(crate) fn count(&self) -> Arc<AtomicU32> {
         self.0.count.clone()
     }
 
-    pub fn connections_max(&self) -> Arc<AtomicU32> {
+    pub(crate) fn connections_max(&self) -> Arc<AtomicU32> {
         self.0.connections_max.clone()
     }
 
@@ -118,7 +118,7 @@ impl ConnectionSlots {
 
     /// Takes a slot for a new connection, or returns the refusal to send to the peer. If the peer already has
     /// `CONNECTIONS_PER_IDENTITY_MAX` connections for this ALPN protocol, it closes the oldest.
-    pub fn take(
+    pub(crate) fn take(
         &self,
         peer: &Peer,
         alpn: Alpn,
@@ -161,7 +161,12 @@ impl ConnectionSlots {
     }
 
     /// Takes a slot for a lane of a peer that has a main connection.
-    pub fn take_lane(&self, peer: Identity, alpn: Alpn, source: IpAddr) -> Result<ConnectionSlot, Refusal> {
+    pub(crate) fn take_lane(
+        &self,
+        peer: Identity,
+        alpn: Alpn,
+        source: IpAddr,
+    ) -> Result<ConnectionSlot, Refusal> {
         let mut taken = self.0.taken.lock();
         if !taken.by_identity.contains_key(&(peer, alpn)) {
             return Err(Refusal::Other("a lane needs a main connection".into()));

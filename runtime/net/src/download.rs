@@ -47,7 +47,7 @@ impl Default for Downloads {
 impl Downloads {
     /// Sends the file that `download` yields. Responds with 404 if there is none, and with 503 if too many
     /// downloads are running.
-    pub async fn serve(
+    pub(crate) async fn serve(
         &self,
         mut stream: impl AsyncWrite + Unpin,
         download: impl Future<Output = Option<Download>>,

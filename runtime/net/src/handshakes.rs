@@ -60,7 +60,7 @@ impl MemberSources {
 
 /// The limits on concurrent handshakes.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub(crate) struct Limits {
     pub all: usize,
     /// The number of slots within `all` that only members may use.
     pub reserved: usize,

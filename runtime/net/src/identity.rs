@@ -92,7 +92,7 @@ pub struct Peer {
 impl Peer {
     /// Reads a chain whose signatures have been checked. Fails if the chain is too long, or if its issuer may
     /// not vouch for the leaf.
-    pub fn of_chain(chain: &[CertificateDer<'_>]) -> Result<Peer, IdentityError> {
+    pub(crate) fn of_chain(chain: &[CertificateDer<'_>]) -> Result<Peer, IdentityError> {
         let leaf = chain.first().ok_or(IdentityError::NoUri)?;
         if chain.len() > CHAIN_MAX {
             return Err(IdentityError::LongChain(chain.len()));
@@ -113,8 +113,8 @@ impl Peer {
     }
 
     /// Creates a peer from an identity without a certificate, for tests and simulations.
-    #[cfg(any(test, feature = "testing", feature = "simulation"))]
-    pub fn unproved(identity: Identity) -> Peer {
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn unproved(identity: Identity) -> Peer {
         let validity = Validity { from_s: 0, until_s: i64::MAX };
         Peer {
             identity,

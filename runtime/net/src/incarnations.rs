@@ -19,7 +19,7 @@ pub(super) struct Incarnations {
 
 impl Incarnations {
     /// Records a server's incarnation. A server that does not know its own sends 0, which is ignored.
-    pub fn note(&self, server: NodeUuid, incarnation: u64) {
+    pub(crate) fn note(&self, server: NodeUuid, incarnation: u64) {
         let mut known = self.of_servers.lock();
         if incarnation != 0 && known.insert(server, incarnation).is_some_and(|old| old != incarnation) {
             // The other servers are new too, and must not count again.
@@ -28,7 +28,7 @@ impl Incarnations {
         }
     }
 
-    pub fn changes(&self) -> u32 {
+    pub(crate) fn changes(&self) -> u32 {
         self.changes.load(Ordering::SeqCst)
     }
 }

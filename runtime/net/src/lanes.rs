@@ -48,20 +48,20 @@ pub(crate) struct Lanes<C> {
 
 impl<C: Clone> Lanes<C> {
     /// Returns `None` if the server offers no lanes.
-    pub fn new(offered: u16) -> Option<Arc<Self>> {
+    pub(crate) fn new(offered: u16) -> Option<Arc<Self>> {
         let (requests, open, turn_of_group) = Default::default();
         let offered = usize::from(offered).min(LANES_MAX);
         (offered > 0)
             .then(|| Arc::new(Lanes { offered, created: Instant::now(), requests, open, turn_of_group }))
     }
 
-    pub fn at(&self, started: Instant) -> Option<C> {
+    pub(crate) fn at(&self, started: Instant) -> Option<C> {
         self.of_turn(
             (started.saturating_duration_since(self.created).as_micros() / TURN.as_micros()) as usize,
         )
     }
 
-    pub fn of_group(&self, group: GroupId) -> Option<C> {
+    pub(crate) fn of_group(&self, group: GroupId) -> Option<C> {
         let mut turns = self.turn_of_group.lock();
         let next = turns.len();
         self.of_turn(*turns.entry(group).or_insert(next))
@@ -74,15 +74,15 @@ impl<C: Clone> Lanes<C> {
     }
 
     /// Returns how often a lane was requested since the last call.
-    pub fn take_requests(&self) -> u32 {
+    pub(crate) fn take_requests(&self) -> u32 {
         self.requests.swap(0, Ordering::Relaxed)
     }
 
-    pub fn any(&self, test: impl Fn(&C) -> bool) -> bool {
+    pub(crate) fn any(&self, test: impl Fn(&C) -> bool) -> bool {
         self.open.read().iter().any(test)
     }
 
-    pub fn set_open(&self, lanes: Vec<C>) {
+    pub(crate) fn set_open(&self, lanes: Vec<C>) {
         *self.open.write() = lanes;
         self.turn_of_group.lock().clear();
     }

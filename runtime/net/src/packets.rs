@@ -26,18 +26,18 @@ const SPURIOUS_RETRANSMITS: usize = 54;
 
 impl PacketCounts {
     /// Duplicates the socket's file descriptor. If that fails, `read` always returns `None`.
-    pub fn for_socket(socket: &impl AsFd) -> PacketCounts {
+    pub(crate) fn for_socket(socket: &impl AsFd) -> PacketCounts {
         PacketCounts(socket.as_fd().try_clone_to_owned().ok())
     }
 
     /// Returns the totals since the connection was opened, or `None` if the kernel does not provide them.
-    pub fn read(&self) -> Option<Packets> {
+    pub(crate) fn read(&self) -> Option<Packets> {
         let (info, words) = tcp_info(self.0.as_ref()?)?;
         let again = info[RETRANSMITS_INDEX].saturating_sub(info[SPURIOUS_RETRANSMITS]);
         (words > SENT_INDEX).then(|| Packets { sent: info[SENT_INDEX].into(), again: again.into() })
     }
 
-    pub fn backlog(&self) -> Option<Backlog> {
+    pub(crate) fn backlog(&self) -> Option<Backlog> {
         let (info, words) = tcp_info(self.0.as_ref()?)?;
         let wide = |index: usize| {
             let bytes = [info[index].to_ne_bytes(), info[index + 1].to_ne_bytes()];

@@ -48,7 +48,7 @@ pub(super) struct Confirmations {
 }
 
 impl Confirmations {
-    pub fn note(&mut self, group: GroupId, progress: Progress, now: Instant) {
+    pub(crate) fn note(&mut self, group: GroupId, progress: Progress, now: Instant) {
         let earlier = self.by_group.remove(&group).and_then(|confirmed| confirmed.executing);
         let executing = match progress {
             Progress::NotLeading => {
@@ -64,22 +64,22 @@ impl Confirmations {
         self.by_group.insert(group, ConfirmationTimes { leading: now, executing });
     }
 
-    pub fn note_congestion(&mut self, now: Instant) {
+    pub(crate) fn note_congestion(&mut self, now: Instant) {
         self.congested_at = Some(now);
     }
 
-    pub fn remove_expired(&mut self, now: Instant) {
+    pub(crate) fn remove_expired(&mut self, now: Instant) {
         self.by_group.retain(|_, confirmed| now < confirmed.leading + CONFIRMATION_VALID);
         // The server may lead again, and a large frame may hold up that answer.
         self.denied_at.retain(|_, at| now < *at + CONFIRMATION_VALID);
     }
 
-    pub fn is_leading(&self, group: GroupId) -> bool {
+    pub(crate) fn is_leading(&self, group: GroupId) -> bool {
         self.by_group.contains_key(&group)
     }
 
     /// Returns true if a request to this group may keep waiting although its own timeout has passed.
-    pub fn extends(&self, group: GroupId, limits: ExtensionLimits, now: Instant) -> bool {
+    pub(crate) fn extends(&self, group: GroupId, limits: ExtensionLimits, now: Instant) -> bool {
         if self.denied_at.contains_key(&group) {
             return false;
         }

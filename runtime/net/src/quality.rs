@@ -121,7 +121,7 @@ impl Quality {
 
     /// Records the end of a connection attempt. `is_taken` is true if the attempt timed out after the host
     /// had accepted the TCP connection.
-    pub fn not_connected(&self, is_taken: bool) {
+    pub(crate) fn not_connected(&self, is_taken: bool) {
         self.hangs.store(is_taken, Ordering::Relaxed);
     }
 
@@ -174,7 +174,7 @@ pub struct QualitySampler {
 
 impl QualitySampler {
     /// Records the speed since the last call, if data waited throughout, and not for a slow receiver.
-    pub fn take_backlog(&mut self, quality: &Quality, backlog: Backlog) {
+    pub(crate) fn take_backlog(&mut self, quality: &Quality, backlog: Backlog) {
         let now = Instant::now();
         let Some((since, before)) = self.backlog.replace((now, backlog)) else { return };
         let bytes_per_s = (backlog.acked_bytes.saturating_sub(before.acked_bytes) as f64

@@ -13,6 +13,6 @@ pub fn revocation(slave: SlaveId, revoked_by: &str) -> Refusal {
 }
 
 /// Returns true if the refusal is permanent because this node's identity was revoked.
-pub fn is_revocation(refusal: &Refusal) -> bool {
+pub(crate) fn is_revocation(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::Other(why) if why.starts_with(REVOKED_PREFIX) && why.contains(REVOKED_BY))
 }

@@ -261,11 +261,11 @@ pub(super) async fn open(
 pub(super) struct PacketCounts;
 
 impl PacketCounts {
-    pub fn read(&self) -> Option<Packets> {
+    pub(crate) fn read(&self) -> Option<Packets> {
         None
     }
 
-    pub fn backlog(&self) -> Option<crate::quality::Backlog> {
+    pub(crate) fn backlog(&self) -> Option<crate::quality::Backlog> {
         None
     }
 }
@@ -285,20 +285,20 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub async fn bind(address: &NodeAddress) -> std::io::Result<Socket> {
+    pub(crate) async fn bind(address: &NodeAddress) -> std::io::Result<Socket> {
         let (acceptor, incoming) = mpsc::unbounded_channel::<IncomingStream>();
         world().network().listen(address.host.as_str(), current_process(), Arc::new(acceptor));
         Ok(Socket { incoming: tokio::sync::Mutex::new(incoming), address: address_of(address) })
     }
 
     /// A simulated host keeps its address.
-    pub async fn follow(&self) {}
+    pub(crate) async fn follow(&self) {}
 
-    pub fn local_address(&self) -> std::io::Result<SocketAddr> {
+    pub(crate) fn local_address(&self) -> std::io::Result<SocketAddr> {
         Ok(self.address)
     }
 
-    pub async fn accept(&self) -> std::io::Result<(IncomingStream, SocketAddr)> {
+    pub(crate) async fn accept(&self) -> std::io::Result<(IncomingStream, SocketAddr)> {
         let incoming = self.incoming.lock().await.recv().await;
         incoming.map(|incoming| (incoming, self.address)).ok_or_else(reset_error)
     }

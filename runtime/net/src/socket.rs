@@ -96,7 +96,7 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub async fn bind(address: &NodeAddress) -> io::Result<Socket> {
+    pub(crate) async fn bind(address: &NodeAddress) -> io::Result<Socket> {
         let socket =
             Socket { address: address.clone(), listeners: Mutex::default(), accepting: AtomicWaker::new() };
         socket.refresh().await?;
@@ -104,7 +104,7 @@ impl Socket {
     }
 
     /// Moves the sockets when the name gets other addresses, or when an absent address appears.
-    pub async fn follow(&self) {
+    pub(crate) async fn follow(&self) {
         while !self.is_final() {
             tokio::time::sleep(FOLLOW_INTERVAL).await;
             if let Err(error) = self.refresh().await {
@@ -155,11 +155,11 @@ impl Socket {
         Ok(())
     }
 
-    pub fn local_address(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn local_address(&self) -> io::Result<SocketAddr> {
         self.listeners.lock().open.values().next().ok_or(io::ErrorKind::NotConnected)?.local_addr()
     }
 
-    pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+    pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         loop {
             let (stream, peer) = std::future::poll_fn(|context| self.poll_accept(context)).await?;
             let local = stream.local_addr()?;

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, NodeId, NodeUuid, RingVersion};
 use dkc_cluster::config::layout;
-use dkc_cluster::versions::VersionRange;
 use dkc_cluster::wire::{Hello, Refusal};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use tempfile::TempDir;
@@ -73,7 +72,7 @@ impl Authority {
         self.node_until(identity, OffsetDateTime::now_utc() + Duration::from_secs(86_400))
     }
 
-    pub fn node_until(&self, identity: Identity, not_after: OffsetDateTime) -> PathBuf {
+    pub(crate) fn node_until(&self, identity: Identity, not_after: OffsetDateTime) -> PathBuf {
         let directory = self.root.path().join(Uuid::new_v4().to_string());
         std::fs::create_dir_all(directory.join(layout::TLS_DIR)).unwrap();
         self.write(&directory, identity, not_after);
@@ -94,7 +93,8 @@ impl Authority {
 
     /// Creates a node directory whose leaf is signed by the last of the intermediates. They are given as
     /// URIs, starting below the CA.
-    pub fn chained(&self, identity: Identity, intermediates: &[String]) -> PathBuf {
+    #[cfg(test)]
+    pub(crate) fn chained(&self, identity: Identity, intermediates: &[String]) -> PathBuf {
         let directory = self.node(identity);
         let mut chain: Vec<String> = Vec::new();
         let mut last: Option<Issuer<'static, KeyPair>> = None;
@@ -124,7 +124,8 @@ impl Authority {
     }
 
     /// Creates the TLS state of a new node that offers the given wire versions.
-    pub fn tls_speaking(&self, wire: VersionRange, role: NodeRole) -> Arc<Tls> {
+    #[cfg(test)]
+    pub(crate) fn tls_speaking(&self, wire: dkc_cluster::versions::VersionRange, role: NodeRole) -> Arc<Tls> {
         let identity = self.identity(role);
         Tls::load_with_versions(wire, &self.node(identity), identity).unwrap()
     }

@@ -27,7 +27,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::identity::{Identity, IdentityError, NodeRole, Peer};
 
 /// The maximum number of trusted CAs: the current CA and, during a rotation, its successor.
-pub const TRUST_ANCHORS_MAX: usize = 2;
+pub(crate) const TRUST_ANCHORS_MAX: usize = 2;
 
 /// The wire versions that this program supports. Each connection negotiates one, so that nodes of different
 /// releases can communicate.
@@ -159,7 +159,7 @@ impl Trust {
     }
 
     /// Returns the trusted authority to which the chain leads. It ignores whether the chain has expired.
-    pub fn authority_of(&self, chain: &[CertificateDer<'_>]) -> Option<&TrustAnchor<'static>> {
+    pub(crate) fn authority_of(&self, chain: &[CertificateDer<'_>]) -> Option<&TrustAnchor<'static>> {
         let at_s = Peer::of_chain(chain).ok()?.validity.from_s;
         self.anchors.iter().find(|anchor| {
             let single_root = Arc::new(RootCertStore { roots: vec![TrustAnchor::clone(anchor)] });

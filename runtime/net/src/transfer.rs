@@ -29,7 +29,7 @@ pub(super) struct Markers {
 
 impl Markers {
     /// Returns the marker to send now, if a transfer waits for one.
-    pub fn take_wanted(&mut self) -> Option<u64> {
+    pub(crate) fn take_wanted(&mut self) -> Option<u64> {
         std::mem::take(&mut self.is_wanted).then(|| {
             self.sent += 1;
             self.sent
@@ -52,17 +52,17 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    pub fn new(patience: Duration) -> Transfer {
+    pub(crate) fn new(patience: Duration) -> Transfer {
         Transfer { patience, stage: Stage::Queued }
     }
 
     /// Returns whether the request or a possible reply is on the link.
-    pub fn is_under_way(&self) -> bool {
+    pub(crate) fn is_under_way(&self) -> bool {
         matches!(self.stage, Stage::Sending { .. } | Stage::Receiving { .. })
     }
 
     /// Advances the transfer by one tick. Returns false if it has failed.
-    pub fn keeps_waiting(&mut self, markers: &mut Markers, now: Instant) -> bool {
+    pub(crate) fn keeps_waiting(&mut self, markers: &mut Markers, now: Instant) -> bool {
         let next = markers.sent + 1;
         self.stage = match self.stage {
             Stage::Queued => Stage::Sending { marker: next },

@@ -22,14 +22,14 @@ pub(crate) struct TrustWatch {
 
 impl TrustWatch {
     /// Call it before the handshake, so that a reload during the handshake counts as a change.
-    pub fn begin(tls: &Tls) -> TrustWatch {
+    pub(crate) fn begin(tls: &Tls) -> TrustWatch {
         let mut changes = tls.watch_trust();
         let at_handshake = changes.borrow_and_update().clone();
         TrustWatch { changes, at_handshake }
     }
 
     /// Closes the connection `delay` after this node has stopped trusting the peer's certificate.
-    pub async fn close_when_distrusted(mut self, sender: Sender, delay: Duration) {
+    pub(crate) async fn close_when_distrusted(mut self, sender: Sender, delay: Duration) {
         while let Some(trust) = self.next(&sender).await {
             if trust.authority_of(sender.peer_chain()).is_none() {
                 tokio::time::sleep(delay).await;
@@ -40,7 +40,7 @@ impl TrustWatch {
 
     /// Returns true once the connection must be replaced, because this node has a certificate of another
     /// authority or no longer trusts the peer's. Returns false if the connection ends first.
-    pub async fn until_outdated(mut self, sender: &Sender) -> bool {
+    pub(crate) async fn until_outdated(mut self, sender: &Sender) -> bool {
         while let Some(trust) = self.next(sender).await {
             if trust.own != self.at_handshake.own || trust.authority_of(sender.peer_chain()).is_none() {
                 return true;

@@ -115,7 +115,7 @@ where
 }
 
 /// Changes the format of all later log lines.
-pub fn set_format(format: LogFormat) {
+pub(crate) fn set_format(format: LogFormat) {
     IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
 }
 
@@ -126,7 +126,7 @@ pub fn end_of_groups(level: &str) {
 }
 
 /// Changes the log level. An invalid one changes nothing.
-pub fn set_level(level: &str) -> Result<(), ParseError> {
+pub(crate) fn set_level(level: &str) -> Result<(), ParseError> {
     replace_filter(level, "error")
 }
 

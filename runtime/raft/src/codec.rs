@@ -171,23 +171,23 @@ fn put_stored_membership(out: &mut BytesMut, stored: &StoredMembership) {
     put_membership(out, stored.membership());
 }
 
-pub fn encode_vote(vote: &Vote) -> Bytes {
+pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
     let mut out = versioned_buffer(17);
     put_vote(&mut out, vote);
     out.freeze()
 }
-pub fn decode_vote(bytes: Bytes) -> DecodeResult<Vote> {
+pub(crate) fn decode_vote(bytes: Bytes) -> DecodeResult<Vote> {
     let mut reader = Reader::with_version("vote", bytes)?;
     let vote = reader.vote()?;
     reader.end(vote)
 }
 
-pub fn encode_log_id(id: Option<&LogId>) -> Bytes {
+pub(crate) fn encode_log_id(id: Option<&LogId>) -> Bytes {
     let mut out = versioned_buffer(17);
     put_log_id(&mut out, id);
     out.freeze()
 }
-pub fn decode_log_id(bytes: Bytes) -> DecodeResult<Option<LogId>> {
+pub(crate) fn decode_log_id(bytes: Bytes) -> DecodeResult<Option<LogId>> {
     let mut reader = Reader::with_version("log id", bytes)?;
     let id = reader.log_id()?;
     reader.end(id)
@@ -206,7 +206,7 @@ pub fn decode_stored_membership(bytes: Bytes) -> DecodeResult<StoredMembership> 
 
 /// Encodes an entry for the log or the network. The bytes do not include the entry's index, which the caller
 /// stores beside them.
-pub fn encode_entry(entry: &Entry) -> Bytes {
+pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
     let mut out = versioned_buffer(9 + payload_bytes(entry));
     if let Some(proposal) = put_entry_head(&mut out, entry) {
         out.put_slice(proposal);
@@ -229,7 +229,7 @@ fn put_entry_head<'a>(out: &mut BytesMut, entry: &'a Entry) -> Option<&'a Bytes>
     }
     None
 }
-pub fn decode_entry(index: u64, bytes: Bytes) -> DecodeResult<Entry> {
+pub(crate) fn decode_entry(index: u64, bytes: Bytes) -> DecodeResult<Entry> {
     let mut reader = Reader::with_version("log entry", bytes)?;
     let (kind, term) = (reader.u8()?, reader.u64()?);
     let payload = match kind {
@@ -249,19 +249,16 @@ pub fn payload_bytes(entry: &Entry) -> usize {
     if let Payload::Normal(Proposal(body)) = &entry.payload { body.len() } else { 64 }
 }
 
-pub fn encode_append(request: &AppendEntriesRequest<Types>) -> Bytes {
+#[cfg(test)]
+pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> Bytes {
     let mut out = BytesMut::new();
-    put_append(&mut out, request);
+    if let Some(tail) = put_append_without_tail(&mut out, request) {
+        out.put_slice(&tail);
+    }
     out.freeze()
 }
 
-pub fn put_append(out: &mut BytesMut, request: &AppendEntriesRequest<Types>) {
-    if let Some(tail) = put_append_without_tail(out, request) {
-        out.put_slice(&tail);
-    }
-}
-
-/// Like [`put_append`], but if the request ends with a large proposal, returns that instead of copying it. A
+/// Encodes an append. If the request ends with a large proposal, returns that instead of copying it. A
 /// very large entry is always the last one (`READ_BYTES_MAX`).
 pub(crate) fn put_append_without_tail(
     out: &mut BytesMut,
@@ -290,7 +287,7 @@ pub(crate) fn put_append_without_tail(
     }
     None
 }
-pub fn decode_append(bytes: Bytes) -> DecodeResult<AppendEntriesRequest<Types>> {
+pub(crate) fn decode_append(bytes: Bytes) -> DecodeResult<AppendEntriesRequest<Types>> {
     let mut reader = Reader::with_version("append request", bytes)?;
     let vote = reader.vote()?;
     let prev_log_id = reader.log_id()?;
@@ -307,7 +304,7 @@ pub fn decode_append(bytes: Bytes) -> DecodeResult<AppendEntriesRequest<Types>> 
 }
 
 /// Encodes a follower's reply. It omits the log ids, which the leader knows from its request.
-pub fn encode_append_answer(answer: &AppendResult<Types>) -> Bytes {
+pub(crate) fn encode_append_answer(answer: &AppendResult<Types>) -> Bytes {
     let mut out = versioned_buffer(19);
     match answer {
         Ok(_) => out.put_u8(0),
@@ -334,14 +331,8 @@ impl AppendedRange {
     }
 }
 
-/// Decodes a follower's reply without its request. A success then has no log id, and a conflict names the
-/// first entry of the log.
-pub fn decode_append_answer(bytes: Bytes) -> DecodeResult<AppendResult<Types>> {
-    decode_append_result(bytes, AppendedRange { previous: Some(crate::types::first_log_id()), last: None })
-}
-
 /// Decodes the reply to the request with this range.
-pub fn decode_append_result(bytes: Bytes, range: AppendedRange) -> DecodeResult<AppendResult<Types>> {
+pub(crate) fn decode_append_result(bytes: Bytes, range: AppendedRange) -> DecodeResult<AppendResult<Types>> {
     let mut reader = Reader::with_version("append answer", bytes)?;
     let answer = match (reader.u8()?, range.previous) {
         (0, _) => Ok(range.last),
@@ -357,7 +348,7 @@ pub fn decode_append_result(bytes: Bytes, range: AppendedRange) -> DecodeResult<
 
 /// Encodes a request for a vote or a pre-vote. A pre-vote only asks whether the receiver would grant its
 /// vote, and starts no new term.
-pub fn encode_vote_request(request: &VoteRequest<Types>, is_pre_vote: bool) -> Bytes {
+pub(crate) fn encode_vote_request(request: &VoteRequest<Types>, is_pre_vote: bool) -> Bytes {
     let mut out = versioned_buffer(36);
     out.put_u8(u8::from(is_pre_vote));
     out.put_u8(u8::from(request.leadership_transfer_from.is_some()));
@@ -367,7 +358,7 @@ pub fn encode_vote_request(request: &VoteRequest<Types>, is_pre_vote: bool) -> B
 }
 /// Decodes a request for a vote or a pre-vote. The bytes only say whether a leader has handed over, and not
 /// which one. `leadership_transfer_from` then holds the candidate's own vote, which overrides no lease.
-pub fn decode_vote_request(bytes: Bytes) -> DecodeResult<(VoteRequest<Types>, bool)> {
+pub(crate) fn decode_vote_request(bytes: Bytes) -> DecodeResult<(VoteRequest<Types>, bool)> {
     let mut reader = Reader::with_version("vote request", bytes)?;
     let (is_pre_vote, leadership_transfer) = (reader.bool()?, reader.bool()?);
     let vote = reader.vote()?;
@@ -376,14 +367,14 @@ pub fn decode_vote_request(bytes: Bytes) -> DecodeResult<(VoteRequest<Types>, bo
     reader.end((request, is_pre_vote))
 }
 
-pub fn encode_vote_answer(answer: &VoteResponse<Types>) -> Bytes {
+pub(crate) fn encode_vote_answer(answer: &VoteResponse<Types>) -> Bytes {
     let mut out = versioned_buffer(36);
     put_vote(&mut out, &answer.vote);
     out.put_u8(u8::from(answer.vote_granted));
     put_log_id(&mut out, answer.last_log_id.as_ref());
     out.freeze()
 }
-pub fn decode_vote_answer(bytes: Bytes) -> DecodeResult<VoteResponse<Types>> {
+pub(crate) fn decode_vote_answer(bytes: Bytes) -> DecodeResult<VoteResponse<Types>> {
     let mut reader = Reader::with_version("vote answer", bytes)?;
     let vote = reader.vote()?;
     let is_granted = reader.bool()?;
@@ -391,21 +382,21 @@ pub fn decode_vote_answer(bytes: Bytes) -> DecodeResult<VoteResponse<Types>> {
     reader.end(answer)
 }
 
-pub fn encode_transfer(request: &TransferLeaderRequest<Types>) -> Bytes {
+pub(crate) fn encode_transfer(request: &TransferLeaderRequest<Types>) -> Bytes {
     let mut out = versioned_buffer(43);
     put_vote(&mut out, request.from_leader());
     out.put_u64(*request.to_node_id());
     put_log_id(&mut out, request.last_log_id());
     out.freeze()
 }
-pub fn decode_transfer(bytes: Bytes) -> DecodeResult<TransferLeaderRequest<Types>> {
+pub(crate) fn decode_transfer(bytes: Bytes) -> DecodeResult<TransferLeaderRequest<Types>> {
     let mut reader = Reader::with_version("transfer request", bytes)?;
     let (from, to) = (reader.vote()?, reader.u64()?);
     let request = TransferLeaderRequest::new(from, to, reader.log_id()?);
     reader.end(request)
 }
 
-pub fn encode_transfer_answer(answer: &Result<(), TransferLeaderError<Types>>) -> Bytes {
+pub(crate) fn encode_transfer_answer(answer: &Result<(), TransferLeaderError<Types>>) -> Bytes {
     let mut out = versioned_buffer(36);
     match answer {
         Ok(()) => out.put_u8(0),
@@ -422,7 +413,7 @@ pub fn encode_transfer_answer(answer: &Result<(), TransferLeaderError<Types>>) -
     }
     out.freeze()
 }
-pub fn decode_transfer_answer(bytes: Bytes) -> DecodeResult<Result<(), TransferLeaderError<Types>>> {
+pub(crate) fn decode_transfer_answer(bytes: Bytes) -> DecodeResult<Result<(), TransferLeaderError<Types>>> {
     let mut reader = Reader::with_version("transfer answer", bytes)?;
     let answer = match reader.u8()? {
         0 => Ok(()),
@@ -435,14 +426,14 @@ pub fn decode_transfer_answer(bytes: Bytes) -> DecodeResult<Result<(), TransferL
 
 /// Encodes the head of a snapshot stream, which holds the sender's vote and the snapshot's last log id and
 /// membership.
-pub fn encode_snapshot_head(vote: &Vote, meta: &SnapshotMeta) -> Bytes {
+pub(crate) fn encode_snapshot_head(vote: &Vote, meta: &SnapshotMeta) -> Bytes {
     let mut out = versioned_buffer(128);
     put_vote(&mut out, vote);
     put_log_id(&mut out, meta.last_log_id.as_ref());
     put_stored_membership(&mut out, &meta.last_membership);
     out.freeze()
 }
-pub fn decode_snapshot_head(bytes: Bytes) -> DecodeResult<(Vote, SnapshotMeta)> {
+pub(crate) fn decode_snapshot_head(bytes: Bytes) -> DecodeResult<(Vote, SnapshotMeta)> {
     let mut reader = Reader::with_version("snapshot head", bytes)?;
     let vote = reader.vote()?;
     let meta = SnapshotMeta { last_log_id: reader.log_id()?, last_membership: reader.stored_membership()? };

@@ -12,7 +12,7 @@ use openraft::{AsyncRuntime, OptionalSend};
 /// How long the leader waits for the reply to a heartbeat or a small append. Large appends get extra time. It
 /// is long because the reply waits for the follower's disk. A silent peer is detected sooner, by the
 /// connection itself.
-pub const APPEND_MAX: Duration = Duration::from_secs(5);
+pub(crate) const APPEND_MAX: Duration = Duration::from_secs(5);
 
 /// The runtime `R`, with every relative timeout raised to at least [`APPEND_MAX`].
 #[derive(Debug)]

@@ -26,7 +26,7 @@ pub fn word(fault: &str) -> Option<String> {
 }
 
 /// Panics if the file names this fault and the request's debug text contains the fault's word.
-pub fn panic_at(fault: &str, request: &dyn std::fmt::Debug) {
+pub(crate) fn panic_at(fault: &str, request: &dyn std::fmt::Debug) {
     if word(fault).is_some_and(|word| format!("{request:?}").contains(&word)) {
         panic!("injected {fault}");
     }
@@ -35,7 +35,7 @@ pub fn panic_at(fault: &str, request: &dyn std::fmt::Debug) {
 /// Injects faults into a batch that was just applied. `panic-apply` panics if the batch contains its word.
 /// `flip-value` flips the last bit of every changed value that ends with its word, so that this replica
 /// differs from the others.
-pub fn after_apply(batch: &Batch, mut changes: Changes) -> Changes {
+pub(crate) fn after_apply(batch: &Batch, mut changes: Changes) -> Changes {
     panic_at("panic-apply", batch);
     let Some(word) = word("flip-value") else { return changes };
     for value in changes.values_mut().flatten().filter(|value| value.ends_with(word.as_bytes())) {

@@ -25,7 +25,7 @@ use crate::tuning::Tuning;
 const ENTRY_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// The parts of a group that the services use.
-pub struct ReplicaHost {
+pub(crate) struct ReplicaHost {
     pub machine: Arc<Machine>,
     pub transport: Arc<Transport>,
     pub tuning: Arc<Tuning>,

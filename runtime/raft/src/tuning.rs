@@ -18,7 +18,7 @@ use crate::write_budget::WriteBudget;
 
 /// The capacity of a tablet's write channel, which is the largest valid value of `tablet_queue_max`. Unused
 /// capacity takes no memory.
-pub const QUEUE_ROOM_MAX: usize = 1_000_000;
+pub(crate) const QUEUE_ROOM_MAX: usize = 1_000_000;
 /// A server runs one large read at a time for each this many bytes of `memory_bytes`. The largest reply takes
 /// half of that while it is encoded.
 const MEMORY_PER_LARGE_READ_BYTES: u64 = 128 * 1024 * 1024;
@@ -103,7 +103,7 @@ impl Tuning {
 
     /// Returns how reads are made linearizable. Each policy is correct on its own, so groups may switch at
     /// different times.
-    pub fn read_policy(&self) -> ReadPolicy {
+    pub(crate) fn read_policy(&self) -> ReadPolicy {
         if self.uses_read_index.load(Ordering::Relaxed) { ReadPolicy::Index } else { ReadPolicy::Lease }
     }
 

@@ -84,7 +84,7 @@ pub type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 
 /// Returns the log id at which an initialised group has its first membership entry. A tablet that is created
 /// by a split starts at this position too.
-pub fn first_log_id() -> LogId {
+pub(crate) fn first_log_id() -> LogId {
     log_id(0, 0)
 }
 

@@ -7,25 +7,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The memory budget for the pending writes of one server.
-pub struct WriteBudget {
+pub(crate) struct WriteBudget {
     bytes_max: usize,
     taken_bytes: AtomicUsize,
 }
 
 /// The part of the budget that one write has reserved. Dropping it releases the bytes.
-pub struct WriteReservation {
+pub(crate) struct WriteReservation {
     budget: Arc<WriteBudget>,
     pub bytes: usize,
 }
 
 impl WriteBudget {
-    pub fn new(bytes_max: u64) -> Arc<WriteBudget> {
+    pub(crate) fn new(bytes_max: u64) -> Arc<WriteBudget> {
         Arc::new(WriteBudget { bytes_max: bytes_max as usize, taken_bytes: AtomicUsize::new(0) })
     }
 
     /// Reserves `bytes`, or returns `None` if they exceed the remaining budget. If at most a quarter is
     /// reserved, any size is granted, so that a steady flow of small writes does not starve a large one.
-    pub fn take(self: &Arc<Self>, bytes: usize) -> Option<WriteReservation> {
+    pub(crate) fn take(self: &Arc<Self>, bytes: usize) -> Option<WriteReservation> {
         let fits = |taken: usize| self.fits(taken, bytes).then_some(taken + bytes);
         self.taken_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
         Some(WriteReservation { budget: self.clone(), bytes })
@@ -41,7 +41,7 @@ impl WriteBudget {
     }
 
     /// Reserves `bytes` even beyond the budget, for a write on which the others may be waiting.
-    pub fn overdraw(self: &Arc<Self>, bytes: usize) -> WriteReservation {
+    pub(crate) fn overdraw(self: &Arc<Self>, bytes: usize) -> WriteReservation {
         self.taken_bytes.fetch_add(bytes, Ordering::Relaxed);
         WriteReservation { budget: self.clone(), bytes }
     }

@@ -19,7 +19,7 @@ pub enum Version {
 
 /// Redis's error for keys in different slots, followed by the remedy, because applications often show only
 /// this message. The text of `Fault::CrossSlot` omits the remedy: replicas may store it, so it cannot change.
-pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot. \
+pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot. \
     Give the keys the same {tag}.";
 
 /// Replaces the text of `Fault::ElementTooLong`, which cannot change either.

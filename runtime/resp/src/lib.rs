@@ -105,13 +105,13 @@ pub mod units;
 
 pub use command::{
     Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, KeyTransfer, NO_SAVES,
-    NO_SWAP, REDIS_VERSION, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription,
-    command_docs, command_info, command_list, find, find_whole, info_for_script, key_uses, matching, named,
-    next_seed, request, request_of_script, rows, slave, time, whole_name,
+    NO_SWAP, REDIS_VERSION, Replies, Request, Scan, Subcommand, Subscription, command_docs, command_info,
+    command_list, find, find_whole, info_for_script, matching, named, next_seed, request, request_of_script,
+    rows, slave, time, whole_name,
 };
 pub use cursor::Cursor;
 pub use encode::{
-    CROSS_SLOT, Version, command, remaining, write_array_head, write_bulk_head, write_error, write_observed,
-    write_push, write_value,
+    Version, command, remaining, write_array_head, write_bulk_head, write_error, write_observed, write_push,
+    write_value,
 };
 pub use parse::{ARGUMENTS_MAX, COMMAND_MAX_BYTES, Parser, RespParseOutcome};

@@ -32,14 +32,14 @@ pub(super) struct ReplyBatch {
 }
 
 impl ReplyBatch {
-    pub fn new(size: usize, admit: Option<Arc<dyn AdmitValue>>) -> Arc<ReplyBatch> {
+    pub(crate) fn new(size: usize, admit: Option<Arc<dyn AdmitValue>>) -> Arc<ReplyBatch> {
         let outcomes = Mutex::new((0..size).map(|_| None).collect());
         Arc::new(ReplyBatch { outcomes, remaining: AtomicUsize::new(size), waker: AtomicWaker::new(), admit })
     }
 
     /// Stores the outcome of the command at `index`, and wakes the caller if it was the last one. A reply
     /// whose value `admit` rejects becomes `RouteError::NoRoom`, unless `is_kept` is true.
-    pub fn complete(&self, index: usize, mut outcome: Outcome, is_kept: bool) {
+    pub(crate) fn complete(&self, index: usize, mut outcome: Outcome, is_kept: bool) {
         let bytes = outcome.as_ref().map_or(0, Reply::value_bytes);
         if let Some(admit) = &self.admit
             && !admit.admit(bytes)

@@ -22,7 +22,7 @@ pub(super) struct LateReply {
 }
 
 impl LateReply {
-    pub fn to(command: &Command) -> LateReply {
+    pub(crate) fn to(command: &Command) -> LateReply {
         let may_be_unlogged = matches!(command, Command::Write(write) if write.may_be_unlogged() || write.may_lack_effect())
             || matches!(command, Command::Write(Write::Operations(all)) if needs_evaluation(all));
         LateReply { outcome: Arc::default(), may_be_unlogged }
@@ -45,7 +45,7 @@ impl LateReply {
         self.outcome.lock().get_or_insert(outcome);
     }
 
-    pub fn take(&self) -> Option<Outcome> {
+    pub(crate) fn take(&self) -> Option<Outcome> {
         self.outcome.lock().take()
     }
 }

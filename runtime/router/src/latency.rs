@@ -13,7 +13,7 @@ pub(super) struct ReadLatency(AtomicU32);
 
 impl ReadLatency {
     /// Adds a sample. One of two concurrent samples may be lost.
-    pub fn note(&self, elapsed: Duration) {
+    pub(crate) fn note(&self, elapsed: Duration) {
         let elapsed_us = u32::try_from(elapsed.as_micros()).unwrap_or(u32::MAX).max(1);
         let before = self.0.load(Ordering::Relaxed);
         let mean = if before == 0 {
@@ -24,7 +24,7 @@ impl ReadLatency {
         self.0.store(mean.max(1), Ordering::Relaxed);
     }
 
-    pub fn us(&self) -> u32 {
+    pub(crate) fn us(&self) -> u32 {
         self.0.load(Ordering::Relaxed)
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct LeaderRead<'a> {
 
 impl LeaderRead<'_> {
     /// Sends the read without witnesses.
-    pub fn submit_alone<R: Receive + 'static>(
+    pub(crate) fn submit_alone<R: Receive + 'static>(
         self,
         receiver: Box<R>,
         encode: impl FnOnce(&R, &mut BytesMut),
@@ -45,7 +45,11 @@ impl LeaderRead<'_> {
     }
 
     /// Sends the read like [`Client::submit_held`], with witnesses if there are any.
-    pub fn submit<R: Receive + 'static>(self, receiver: Box<R>, encode: impl FnOnce(&R, &mut BytesMut)) {
+    pub(crate) fn submit<R: Receive + 'static>(
+        self,
+        receiver: Box<R>,
+        encode: impl FnOnce(&R, &mut BytesMut),
+    ) {
         let LeaderRead { client, kind, until, route, .. } = self;
         let group = route.place.tablet.group();
         let Some((round, term)) = route

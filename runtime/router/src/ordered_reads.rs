@@ -114,7 +114,7 @@ fn outcomes_of(shared: &Shared, body: Option<Bytes>, count: usize) -> Vec<Outcom
 
 impl FollowingReads {
     /// Call it for each attempt of the write. Only the first gets the reads.
-    pub fn take_for_attempt(&mut self) -> Option<OrderedReads> {
+    pub(crate) fn take_for_attempt(&mut self) -> Option<OrderedReads> {
         self.is_write_repeated.store(self.unsent.is_none(), Ordering::Relaxed);
         self.unsent.take()
     }
@@ -146,7 +146,7 @@ impl OrderedReads {
 
     /// Sends the reads, unless the server cannot keep their order. If they come `after` a write, the caller
     /// must send that write next, on the same connection.
-    pub fn submit(
+    pub(crate) fn submit(
         self,
         shared: &Arc<Shared>,
         view: &View,

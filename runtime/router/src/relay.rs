@@ -19,18 +19,18 @@ const REPORT_WINDOW: Duration = Duration::from_secs(10);
 pub(super) struct RelayCounts(Mutex<BTreeMap<MemberNo, (u64, Instant)>>);
 
 impl RelayCounts {
-    pub fn note(&self, leader: MemberNo) {
+    pub(crate) fn note(&self, leader: MemberNo) {
         let now = Instant::now();
         let mut all = self.0.lock();
         let (count, last) = all.entry(leader).or_insert((0, now));
         (*count, *last) = (*count + 1, now);
     }
 
-    pub fn count(&self, leader: MemberNo) -> u64 {
+    pub(crate) fn count(&self, leader: MemberNo) -> u64 {
         self.0.lock().get(&leader).map_or(0, |(count, _)| *count)
     }
 
-    pub fn is_recent(&self, leader: MemberNo) -> bool {
+    pub(crate) fn is_recent(&self, leader: MemberNo) -> bool {
         self.0.lock().get(&leader).is_some_and(|(_, last)| last.elapsed() < REPORT_WINDOW)
     }
 }

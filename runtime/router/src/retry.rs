@@ -26,7 +26,7 @@ struct RetryQueue {
 }
 
 impl Retries {
-    pub fn put(&self, due: Instant, operation: Box<InFlightCommand>) {
+    pub(crate) fn put(&self, due: Instant, operation: Box<InFlightCommand>) {
         let is_next = {
             let mut waiting = self.waiting.lock();
             waiting.count += 1;

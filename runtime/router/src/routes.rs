@@ -38,7 +38,12 @@ pub(super) struct Route<'a> {
 impl View {
     /// Prepares `ring` for routing. `before` is the previous map, which identifies the parents of new
     /// tablets.
-    pub fn new(ring: Arc<RingMap>, before: Option<&RingMap>, peers: &Peers, tablets: &mut Tablets) -> View {
+    pub(crate) fn new(
+        ring: Arc<RingMap>,
+        before: Option<&RingMap>,
+        peers: &Peers,
+        tablets: &mut Tablets,
+    ) -> View {
         let states = ring.tablets.iter().map(|place| state_of(place, before, tablets)).collect();
         let mut links: Vec<_> =
             ring.nodes.iter().map(|node| (node.node_id, peers.link(&node.into()))).collect();
@@ -48,56 +53,56 @@ impl View {
     }
 
     /// Starts connecting to every server. In a large ring, it only reconnects to the servers that are in use.
-    pub fn connect(&self) {
+    pub(crate) fn connect(&self) {
         let is_wanted = |link: &&Arc<Link>| !is_large(self.links.len()) || link.has_failed();
         // Errors are noticed when the link is used.
         self.links.iter().map(|(_, link)| link).filter(is_wanted).for_each(|link| drop(link.current()));
     }
 
     /// In a large ring, disconnects from the servers that were not used since the last call.
-    pub fn disconnect_unused(&self) {
+    pub(crate) fn disconnect_unused(&self) {
         if is_large(self.links.len()) {
             self.links.iter().for_each(|(_, link)| link.rest_if_unused());
         }
     }
 
     /// Returns whether the connection to some server has been open for at least this long.
-    pub fn has_connection_open_for(&self, duration: Duration) -> bool {
+    pub(crate) fn has_connection_open_for(&self, duration: Duration) -> bool {
         self.links.iter().any(|(_, link)| link.connected_for().is_some_and(|age| age >= duration))
     }
 
-    pub fn of_key(&self, key: &Key) -> Route<'_> {
+    pub(crate) fn of_key(&self, key: &Key) -> Route<'_> {
         self.route(self.place_of_key(key))
     }
 
     /// Returns the index of the key's tablet in `ring.tablets`.
-    pub fn place_of_key(&self, key: &Key) -> usize {
+    pub(crate) fn place_of_key(&self, key: &Key) -> usize {
         self.place_of_slot(slot_of(&key.namespace, &key.bytes))
     }
 
-    pub fn place_of_slot(&self, slot: SlotId) -> usize {
+    pub(crate) fn place_of_slot(&self, slot: SlotId) -> usize {
         self.ring.tablets.partition_point(|place| place.first_slot <= slot).saturating_sub(1)
     }
 
-    pub fn of_tablet(&self, tablet: TabletId) -> Option<Route<'_>> {
+    pub(crate) fn of_tablet(&self, tablet: TabletId) -> Option<Route<'_>> {
         let at = self.ring.tablets.iter().position(|place| place.tablet == tablet)?;
         Some(self.route(at))
     }
 
-    pub fn route(&self, at: usize) -> Route<'_> {
+    pub(crate) fn route(&self, at: usize) -> Route<'_> {
         Route { place: &self.ring.tablets[at], state: &self.states[at], version: self.ring.version }
     }
 
-    pub fn pace(&self, node: NodeId) -> Option<&ReadLatency> {
+    pub(crate) fn pace(&self, node: NodeId) -> Option<&ReadLatency> {
         self.paces.get(self.position(node)?)
     }
 
-    pub fn link(&self, node: NodeId) -> Option<&Arc<Link>> {
+    pub(crate) fn link(&self, node: NodeId) -> Option<&Arc<Link>> {
         Some(&self.links[self.position(node)?].1)
     }
 
     /// Returns the link for a request, and marks it as used so that it stays connected.
-    pub fn use_link(&self, node: NodeId) -> Option<&Arc<Link>> {
+    pub(crate) fn use_link(&self, node: NodeId) -> Option<&Arc<Link>> {
         self.link(node).inspect(|link| link.note_use())
     }
 

@@ -62,7 +62,7 @@ impl Session {
 
     /// Marks a write as answered, even if its outcome is unknown. The router never sends this sequence number
     /// again.
-    pub fn finish(&self, sequence: u64) {
+    pub(crate) fn finish(&self, sequence: u64) {
         let mut sequences = self.sequences();
         let place = (sequence - sequences.base) as usize;
         sequences.is_answered[place] = true;
@@ -72,13 +72,13 @@ impl Session {
         }
     }
 
-    pub fn answered_below(&self) -> u64 {
+    pub(crate) fn answered_below(&self) -> u64 {
         self.sequences().base
     }
 }
 
 impl TabletState {
-    pub fn new(tablet: TabletId, leader: NodeId) -> TabletState {
+    pub(crate) fn new(tablet: TabletId, leader: NodeId) -> TabletState {
         let session = Mutex::new(Session::new());
         TabletState {
             tablet,
@@ -90,18 +90,18 @@ impl TabletState {
     }
 
     /// Creates the state of a tablet that was split off `parent`. Both share the current session.
-    pub fn split_off(parent: &TabletState, tablet: TabletId, leader: NodeId) -> TabletState {
+    pub(crate) fn split_off(parent: &TabletState, tablet: TabletId, leader: NodeId) -> TabletState {
         let session = Mutex::new(parent.session.lock().clone());
         TabletState { session, ..TabletState::new(tablet, leader) }
     }
 
-    pub fn note_crowded(&self) {
+    pub(crate) fn note_crowded(&self) {
         *self.crowded_at.lock() = Some(Instant::now());
     }
 
     /// Returns true if the tablet's session table was recently full. Writes then go without a session,
     /// because each refusal of a session costs a round of replication.
-    pub fn is_crowded(&self, now: Instant) -> bool {
+    pub(crate) fn is_crowded(&self, now: Instant) -> bool {
         self.crowded_at.lock().is_some_and(|at| now < at + Duration::from_millis(KEEP_MIN_MS))
     }
 
@@ -114,7 +114,7 @@ impl TabletState {
     ///
     /// One slow write keeps the window of unanswered sequence numbers from advancing. When the window reaches
     /// `WINDOW_MAX`, a new session starts, and the old one ends with its last reply.
-    pub fn begin_many(&self, count: usize) -> Ticket {
+    pub(crate) fn begin_many(&self, count: usize) -> Ticket {
         let mut session = self.session.lock();
         if session.sequences().is_answered.len() >= WINDOW_MAX {
             *session = Session::new();
@@ -128,17 +128,17 @@ impl TabletState {
     }
 
     /// Returns the presumed leader.
-    pub fn leader(&self) -> NodeId {
+    pub(crate) fn leader(&self) -> NodeId {
         NodeId(self.leader.load(Ordering::Relaxed))
     }
 
-    pub fn set_leader(&self, leader: NodeId) {
+    pub(crate) fn set_leader(&self, leader: NodeId) {
         self.leader.store(leader.0, Ordering::Relaxed);
     }
 
     /// Makes the voter after `failed` the presumed leader, unless another command has already changed the
     /// presumed leader.
-    pub fn leader_failed(&self, failed: NodeId, voters: &[NodeId]) {
+    pub(crate) fn leader_failed(&self, failed: NodeId, voters: &[NodeId]) {
         let at = voters.iter().position(|voter| *voter == failed).map_or(0, |at| at + 1);
         if let Some(next) = voters.get(at % voters.len().max(1)) {
             let _ = self.leader.compare_exchange(failed.0, next.0, Ordering::Relaxed, Ordering::Relaxed);

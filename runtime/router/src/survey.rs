@@ -19,7 +19,7 @@ use crate::{Router, Shared};
 const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Answers the question of a survey. It runs on a task that reads a connection, so it must not block.
-pub type Answerer = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
+pub(crate) type Answerer = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
 
 impl Router {
     /// Sets how this slave answers. Only the first call has an effect.

@@ -184,7 +184,8 @@ impl Cluster {
     }
 
     /// Returns the frame kinds with which the nodes have answered ring watches since the last call.
-    pub fn take_watches(&self) -> Vec<Kind> {
+    #[cfg(test)]
+    pub(crate) fn take_watches(&self) -> Vec<Kind> {
         self.stops.iter().flat_map(|stop| std::mem::take(&mut *stop.watches.lock())).collect()
     }
 
@@ -198,11 +199,11 @@ impl Cluster {
     }
 
     /// Like [`Cluster::router`], but with the given certificate and wire versions.
-    pub fn router_with(&self, tls: Arc<Tls>, deadline: Duration) -> Router {
+    pub(crate) fn router_with(&self, tls: Arc<Tls>, deadline: Duration) -> Router {
         self.caching_router(tls, deadline, None)
     }
 
-    pub fn caching_router(
+    pub(crate) fn caching_router(
         &self,
         tls: Arc<Tls>,
         deadline: Duration,

@@ -64,7 +64,7 @@ struct Tally {
 impl Witnesses {
     /// Returns the newest round if its queries have not left yet, or else starts one. `choose` returns the
     /// witnesses, after it has skipped a number of voters.
-    pub fn round_for(
+    pub(crate) fn round_for(
         &self,
         group: GroupId,
         leader: NodeId,
@@ -136,7 +136,7 @@ impl Round {
     }
 
     /// Calls `release` with the verdict, at once or within `PATIENCE`.
-    pub fn after_verdict(self: Arc<Self>, release: impl FnOnce(bool) + Send + 'static) {
+    pub(crate) fn after_verdict(self: Arc<Self>, release: impl FnOnce(bool) + Send + 'static) {
         let mut tally = self.tally.lock();
         if let Some(is_confirmed) = tally.is_confirmed {
             drop(tally);

@@ -4,7 +4,7 @@ use mlua::{Lua, Result, Value};
 
 use crate::arguments::{Arguments, Native};
 
-pub const NATIVES: &[(&str, Native)] = &[
+pub(crate) const NATIVES: &[(&str, Native)] = &[
     ("tobit", |_, all| number(bits(all, 1)?)),
     ("bnot", |_, all| number(!bits(all, 1)?)),
     ("bswap", |_, all| number(bits(all, 1)?.swap_bytes())),

@@ -6,7 +6,7 @@ use mlua::{Lua, Result, Table, Value};
 
 use crate::arguments::{Arguments, DEPTH_MAX, Native, build_values, check_size, fail, number_of, shape};
 
-pub const NATIVES: &[(&str, Native)] = &[("encode", encode), ("decode", decode)];
+pub(crate) const NATIVES: &[(&str, Native)] = &[("encode", encode), ("decode", decode)];
 
 /// The bytes that have a short escape, each with the letter that follows the backslash.
 const ESCAPES: [(u8, u8); 8] = [

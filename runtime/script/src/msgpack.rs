@@ -7,7 +7,7 @@ use crate::arguments::{
     Arguments, DEPTH_MAX, Native, Results, append, build_values, check_size, fail, number_of, shape,
 };
 
-pub const NATIVES: &[(&str, Native)] = &[
+pub(crate) const NATIVES: &[(&str, Native)] = &[
     ("pack", pack),
     ("unpack", |lua, all| unpack(lua, all, None)),
     ("unpack_one", |lua, all| unpack(lua, all, Some((1.0, all.number_or(2, 0.0)?)))),

@@ -4,7 +4,7 @@ use mlua::{Lua, Result, Value};
 
 use crate::arguments::{Arguments, Native, Results, append, check_size, fail, number_of};
 
-pub const NATIVES: &[(&str, Native)] = &[("pack", pack), ("unpack", unpack), ("size", size)];
+pub(crate) const NATIVES: &[(&str, Native)] = &[("pack", pack), ("unpack", unpack), ("size", size)];
 
 const NUMBER_MAX_BYTES: usize = 8;
 /// Lua passes no more values than this in one call.

@@ -51,7 +51,7 @@ impl StagedCommand {
 
 /// Returns a Lua function that stages its arguments for [`staged`]. It returns false unless they are strings
 /// and integers, and small.
-pub fn staging_function(lua: &Lua) -> mlua::Result<Function> {
+pub(crate) fn staging_function(lua: &Lua) -> mlua::Result<Function> {
     // SAFETY: `stage` follows Lua's calling convention.
     unsafe { lua.create_c_function(stage) }
 }
@@ -77,7 +77,7 @@ unsafe extern "C-unwind" fn stage(state: *mut ffi::lua_State) -> c_int {
 }
 
 /// Returns the command that this thread has staged last.
-pub fn staged() -> Vec<Bytes> {
+pub(crate) fn staged() -> Vec<Bytes> {
     STAGED.with_borrow(|staged| {
         let (all, mut start) = (Bytes::copy_from_slice(&staged.bytes), 0);
         staged.ends.iter().map(|&end| all.slice(std::mem::replace(&mut start, end)..end)).collect()

@@ -13,7 +13,7 @@ fn bytes_of(text: &LuaString) -> Bytes {
     Bytes::copy_from_slice(&text.as_bytes())
 }
 
-pub fn texts(lua: &Lua, all: &[Bytes]) -> Result<Table> {
+pub(crate) fn texts(lua: &Lua, all: &[Bytes]) -> Result<Table> {
     build_values(lua, all.iter().map(|text| 1 + text.len()).sum(), || {
         // mlua pushes a `str` directly, but makes a reference for any other kind of string.
         let texts = all
@@ -46,7 +46,7 @@ fn argument_text(number: f64) -> String {
 }
 
 /// Converts the arguments of `redis.call` into a command. The inner error is the reply for invalid arguments.
-pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, &'static str>> {
+pub(crate) fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, &'static str>> {
     let (mut parts, mut bytes) = (Vec::with_capacity(arguments.count), 0);
     for place in 1..=arguments.count {
         let value = arguments.value(place)?;
@@ -66,7 +66,7 @@ pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, 
     })
 }
 
-pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
+pub(crate) fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
     match answer {
         Answer::Nil | Answer::Integer(_) => build_reply(lua, answer, is_resp3),
         _ => build_values(lua, answer.size_bytes(), || build_reply(lua, answer, is_resp3)),
@@ -112,7 +112,7 @@ fn build_reply(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
     }
 }
 
-pub fn from_lua(lua: &Lua, value: Value, is_resp3: bool) -> Result<Answer> {
+pub(crate) fn from_lua(lua: &Lua, value: Value, is_resp3: bool) -> Result<Answer> {
     // The only new Lua values are the names of a few fields.
     build_values(lua, 0, || ReturnConverter { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX))
 }

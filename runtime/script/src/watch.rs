@@ -6,21 +6,21 @@ use dkc_tablet::evaluation::ScriptAbort;
 use mlua::Lua;
 
 /// Stored in the interpreter while a script runs.
-pub struct Watch {
+pub(crate) struct Watch {
     started: Instant,
     timeout: Duration,
     pub ended: Option<ScriptAbort>,
 }
 
 impl Watch {
-    pub fn start(timeout: Duration) -> Watch {
+    pub(crate) fn start(timeout: Duration) -> Watch {
         Watch { started: Instant::now(), timeout, ended: None }
     }
 }
 
 /// Fails if the script has timed out or was aborted. Every later call fails too, so `pcall` cannot hide the
 /// abort.
-pub fn check_time(lua: &Lua) -> mlua::Result<()> {
+pub(crate) fn check_time(lua: &Lua) -> mlua::Result<()> {
     let over = lua
         .app_data_ref::<Watch>()
         .filter(|watch| watch.ended.is_some() || watch.started.elapsed() > watch.timeout)
@@ -34,7 +34,7 @@ pub fn too_slow(timeout: Duration) -> ScriptAbort {
 }
 
 /// Marks the script as aborted, and returns an error that unwinds it. The first reason is kept.
-pub fn end(lua: &Lua, ended: ScriptAbort) -> mlua::Error {
+pub(crate) fn end(lua: &Lua, ended: ScriptAbort) -> mlua::Error {
     if let Some(mut watch) = lua.app_data_mut::<Watch>() {
         watch.ended.get_or_insert(ended);
     }

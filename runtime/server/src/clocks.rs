@@ -29,7 +29,7 @@ const ASK_INTERVAL: Duration = Duration::from_secs(5);
 const ASK_INTERVAL_IN_DOUBT: Duration = Duration::from_secs(1);
 const ASK_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-pub struct Clocks {
+pub(crate) struct Clocks {
     agreed: Arc<AgreedClock>,
     transport: Arc<Transport>,
     last_contact: Mutex<BTreeMap<NodeId, Instant>>,
@@ -38,7 +38,7 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    pub fn new(agreed: Arc<AgreedClock>, transport: Arc<Transport>, directory: &Path) -> Clocks {
+    pub(crate) fn new(agreed: Arc<AgreedClock>, transport: Arc<Transport>, directory: &Path) -> Clocks {
         let boot = (!cfg!(feature = "simulation")).then(dkc_platform::host::boot_id).flatten();
         let record = boot.map(|boot| (directory.join(layout::DATA_DIR).join("clock"), boot));
         if let Some((path, boot)) = &record
@@ -62,7 +62,7 @@ impl Clocks {
     /// Keeps reading the clocks of other servers and updating the agreed time. It also tells the agreed clock
     /// the latest timestamp in each tablet's log, which helps it to choose between two middle clocks. Never
     /// returns.
-    pub async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
+    pub(crate) async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
         loop {
             let peer_set = self.transport.peer_set();
             self.agreed.retain(|node| peer_set.is_near(node));
@@ -87,7 +87,7 @@ impl Clocks {
 
     /// Asks a server for its time and records the reading. A delayed reply makes that server's clock appear
     /// behind, never ahead.
-    pub async fn query_time(&self, node: NodeId, timeout: Duration) {
+    pub(crate) async fn query_time(&self, node: NodeId, timeout: Duration) {
         let pending = self.transport.ask_control(node, TIME.into(), timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, pending).await else { return };
         let reported =
@@ -98,7 +98,7 @@ impl Clocks {
 
     /// Answers a request for the time with this host's steady time, not the agreed time. Returns `None` for
     /// other messages.
-    pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
+    pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
         (body == TIME).then(|| [TIME, &self.agreed.steady_now_ms().to_be_bytes()].concat().into())
     }
 }

@@ -14,7 +14,7 @@ use futures::{StreamExt, stream};
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
 const SPLIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub async fn ring_of(router: &Router) -> Result<Arc<RingMap>, String> {
+pub(crate) async fn ring_of(router: &Router) -> Result<Arc<RingMap>, String> {
     router.tablets().await.map_err(|error| error.to_string())?;
     router.ring().borrow().clone().ok_or_else(|| "no ring map".into())
 }
@@ -22,7 +22,7 @@ pub async fn ring_of(router: &Router) -> Result<Arc<RingMap>, String> {
 /// Calls `write` for every tablet, `at_once` at a time, and returns the results. `write` returns `None` if
 /// the tablet has split, and is then called for both halves. After a later split, the new tablet inherits the
 /// effect.
-pub async fn each_tablet<T, Writing>(
+pub(crate) async fn each_tablet<T, Writing>(
     router: &Router,
     at_once: usize,
     write: impl Fn(TabletId, Slots) -> Writing,

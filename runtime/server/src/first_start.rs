@@ -12,7 +12,7 @@ fn path_in(directory: &Path) -> PathBuf {
 }
 
 /// Records the present time if the server has never opened its log. A failure prevents no start.
-pub fn record(directory: &Path) {
+pub(crate) fn record(directory: &Path) {
     let text = format!("{}\n", dkc_platform::clock::now_ms());
     if matches!(directory.join(layout::RAFT_LOG_DIR).try_exists(), Ok(false))
         && let Err(error) = durable_file::replace(&path_in(directory), text.as_bytes(), PUBLIC_MODE)
@@ -22,7 +22,7 @@ pub fn record(directory: &Path) {
 }
 
 /// Answers [`dkc_cluster::call::Call::FirstStart`].
-pub async fn reply(directory: &Path) -> CallReply {
+pub(crate) async fn reply(directory: &Path) -> CallReply {
     let path = path_in(directory);
     match dkc_platform::task::spawn_blocking(move || std::fs::read_to_string(path)).await {
         Ok(Ok(text)) if let Ok(at_ms) = text.trim().parse() => CallReply::FirstStart(at_ms),

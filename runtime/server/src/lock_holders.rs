@@ -20,11 +20,11 @@ const OPERATIONS_MAX: usize = 16;
 
 /// The time of the last heartbeat for each operation.
 #[derive(Default)]
-pub struct LockHeartbeats(Mutex<BTreeMap<OperationId, Instant>>);
+pub(crate) struct LockHeartbeats(Mutex<BTreeMap<OperationId, Instant>>);
 
 impl LockHeartbeats {
     /// Records a heartbeat from the shell that runs this operation or is about to begin it.
-    pub fn speaks(&self, id: OperationId) {
+    pub(crate) fn speaks(&self, id: OperationId) {
         let mut heartbeats = self.0.lock();
         heartbeats.insert(id, Instant::now());
         if heartbeats.len() > OPERATIONS_MAX {
@@ -36,7 +36,7 @@ impl LockHeartbeats {
     /// Returns the time since the lock holder's last heartbeat, or this process's `uptime` if none has
     /// arrived. Returns `None` if the holder's release sends no heartbeats, or if none has arrived and
     /// `uptime` is still below `HOLDER_SILENT_MS`.
-    pub fn silent_for(&self, id: OperationId, uptime: Duration) -> Option<Duration> {
+    pub(crate) fn silent_for(&self, id: OperationId, uptime: Duration) -> Option<Duration> {
         if !id.has_speaking_holder() {
             return None;
         }

@@ -23,7 +23,7 @@ const DISK_IDLE: Duration = Duration::from_secs(5);
 /// server's replies are lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub struct HealthMonitor {
+pub(crate) struct HealthMonitor {
     local: Arc<LocalNode>,
     disk: Arc<Disk>,
     transport: Arc<Transport>,
@@ -34,7 +34,7 @@ pub struct HealthMonitor {
 }
 
 impl HealthMonitor {
-    pub fn new(
+    pub(crate) fn new(
         local: Arc<LocalNode>,
         disk: Arc<Disk>,
         transport: Arc<Transport>,
@@ -44,7 +44,7 @@ impl HealthMonitor {
     }
 
     /// Syncs the disk for a measurement while no writes do. Never returns.
-    pub async fn keep_disk_measured(self: Arc<Self>) {
+    pub(crate) async fn keep_disk_measured(self: Arc<Self>) {
         loop {
             worker::sleep(DISK_IDLE).await;
             if !self.disk.log().syncs().is_idle_for(DISK_IDLE) {
@@ -60,7 +60,7 @@ impl HealthMonitor {
     }
 
     /// Checks for one-way links. Never returns.
-    pub async fn watch_one_way_peers(self: Arc<Self>) {
+    pub(crate) async fn watch_one_way_peers(self: Arc<Self>) {
         loop {
             worker::tick(POLL_INTERVAL).await;
             let target_if_silent = |node: &NodeId| {
@@ -89,7 +89,7 @@ impl HealthMonitor {
         }
     }
 
-    pub fn health(&self) -> Health {
+    pub(crate) fn health(&self) -> Health {
         let elapsed = self.disk.log().syncs().took();
         let in_us = |elapsed: Duration| elapsed.as_micros() as u64;
         let one_way_peers = self.one_way_peers.lock().clone();

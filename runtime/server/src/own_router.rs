@@ -14,7 +14,7 @@ use crate::server::Server;
 use crate::state::known_ring::is_large_map;
 
 /// Creates the router, and starts the task that keeps its ring map current.
-pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Router {
+pub(crate) fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Router {
     let options = RouterOptions {
         tls,
         alpn: Alpn::Peer,

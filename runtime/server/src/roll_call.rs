@@ -19,14 +19,14 @@ use sha2::{Digest, Sha256};
 
 /// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON. A server that replies with
 /// anything else is left out of the result.
-pub const ROLL_CALL: &[u8] = b"\x01roll-call";
+pub(crate) const ROLL_CALL: &[u8] = b"\x01roll-call";
 /// The timeout for one server's reply. A slower server is left out of the result, and the shell then contacts
 /// it directly.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects the status of the given servers. Servers that are not connected, answer late or give no status
 /// are left out.
-pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
+pub(crate) async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
     if nodes.len() > ROLL_CALL_MAX {
         return ControlReply::refusal(format!("a roll call names {ROLL_CALL_MAX} servers at most"));
     }
@@ -41,7 +41,7 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
 
 /// The directory of this node, and how its last process ended.
 #[derive(Clone)]
-pub struct NodeHome {
+pub(crate) struct NodeHome {
     pub directory: PathBuf,
     /// Whether the previous process of this node failed. The server does not know how often that has
     /// happened. Only the supervisor or systemd counts the failures.
@@ -52,7 +52,7 @@ impl NodeHome {
     /// Reads `node.yaml` with blocking I/O and returns its SHA-256 digest. Returns `None` if the shell should
     /// inspect the host, because the previous process failed, nothing would restart this one, or the file is
     /// unreadable.
-    pub fn config_digest(&self) -> Option<String> {
+    pub(crate) fn config_digest(&self) -> Option<String> {
         if self.has_failed_before || !is_supervised(&self.directory) {
             return None;
         }

@@ -60,7 +60,7 @@ const REQUEST_PREFIX: &[u8] = b"\x01runs";
 const REPLY_PREFIX: &[u8] = b"\x01remembered";
 
 /// Runs the rollback check for this server, and answers the checks of other servers.
-pub struct RollbackCheck {
+pub(crate) struct RollbackCheck {
     local: Arc<LocalNode>,
     disk: Arc<Disk>,
     ring: Arc<KnownRing>,
@@ -74,7 +74,7 @@ pub struct RollbackCheck {
 
 impl RollbackCheck {
     /// Creates the check, which sets `takes_part` to true once this server may participate in Raft.
-    pub fn new(
+    pub(crate) fn new(
         local: Arc<LocalNode>,
         disk: Arc<Disk>,
         ring: Arc<KnownRing>,
@@ -95,22 +95,22 @@ impl RollbackCheck {
         }
     }
 
-    pub fn takes_part(&self) -> bool {
+    pub(crate) fn takes_part(&self) -> bool {
         *self.takes_part.borrow()
     }
 
     /// Returns the reason why this server does not participate in Raft yet, for the status report.
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         let message = "it has just started and is checking its data with the other servers";
         (!self.takes_part()).then(|| message.into())
     }
 
-    pub fn subscribe(&self) -> watch::Receiver<bool> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
         self.takes_part.subscribe()
     }
 
     /// Runs the initial check, enables participation in Raft, and then keeps reporting. Never returns.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         futures::future::join(self.check_and_report(), self.clone_check.run()).await;
     }
 
@@ -225,7 +225,7 @@ impl RollbackCheck {
 
     /// Records another server's report of its runs and log end. The reply is the record that was stored for
     /// that server before, so that it can detect its own rollback. Returns `None` for other messages.
-    pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
+    pub(crate) async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
         let Some(body) = body.strip_prefix(REQUEST_PREFIX) else {
             return self.clone_check.answer(from, body).await;
         };

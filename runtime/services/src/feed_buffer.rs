@@ -118,12 +118,6 @@ impl FeedBuffer {
         self.is_recording.store(true, Ordering::SeqCst);
     }
 
-    /// Starts or prolongs the recording of copies ([`ChangeForm::Full`]). `data watch` needs them, and is the
-    /// only consumer without a name.
-    pub fn want_copies(&self) {
-        self.want("");
-    }
-
     /// Returns whether a consumer has wanted copies within this time.
     pub fn wanted_copies_within(&self, age: Duration) -> bool {
         self.queue.lock().wanted_until.get("").is_some_and(|until| *until + age > Instant::now() + IDLE_MAX)

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// How long a client keeps its position in a queue after its query was answered, so that it has time to ask
 /// again or to pop.
-pub const KEPT: Duration = Duration::from_millis(200);
+pub(crate) const KEPT: Duration = Duration::from_millis(200);
 
 /// Identifies a wait queue by the fingerprint of a key and a number. Clients with the same number compete for
 /// the key's elements. The number is 0, except for streams, where each consumer group and each plain reader

@@ -82,7 +82,7 @@ struct Evictions {
 pub(super) struct EvictionSignal(Arc<Evictions>);
 
 impl EvictionSignal {
-    pub async fn notified(self) {
+    pub(crate) async fn notified(self) {
         let mut evicted = pending::<()>().boxed();
         loop {
             let latest = self.0.latest.lock().take();
@@ -99,7 +99,7 @@ impl EvictionSignal {
 }
 
 impl Admission {
-    pub fn new(
+    pub(crate) fn new(
         credentials: &Arc<Credentials>,
         traffic: &Arc<Traffic>,
         peer: Option<SocketAddr>,
@@ -122,7 +122,7 @@ impl Admission {
     }
 
     /// Admits a connection from the control socket. Only the slave's administrator can open it.
-    pub fn for_control_socket(credentials: &Arc<Credentials>, traffic: &Arc<Traffic>) -> Admission {
+    pub(crate) fn for_control_socket(credentials: &Arc<Credentials>, traffic: &Arc<Traffic>) -> Admission {
         Admission {
             credentials: credentials.clone(),
             login: Arc::default(),
@@ -150,23 +150,23 @@ impl Admission {
         self.evictions.changed.notify_one();
     }
 
-    pub fn has_password(&self) -> bool {
+    pub(crate) fn has_password(&self) -> bool {
         self.credentials.has_password()
     }
 
     /// Completes when the connection must close, because its passwords no longer justify its access.
-    pub fn until_revoked(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn until_revoked(&self) -> impl Future<Output = ()> + Send + use<> {
         let login = self.login.clone();
         async move { login.revoked.notified().await }
     }
 
-    pub fn is_admitted(&self) -> bool {
+    pub(crate) fn is_admitted(&self) -> bool {
         self.is_admitted
     }
 
     /// Admits the connection and returns true if the user and password are right. A failed attempt does not
     /// end an earlier login. On a pair without a password, any password is right for the user `default`.
-    pub fn log_in(&mut self, user: &[u8], password: &[u8]) -> bool {
+    pub(crate) fn log_in(&mut self, user: &[u8], password: &[u8]) -> bool {
         if !self.has_password() {
             if user == USER {
                 (self.is_admitted, self.place) = (true, None);
@@ -179,7 +179,7 @@ impl Admission {
     /// Records the result of a login as a named Redis ACL user, whose password the caller has checked, and
     /// returns `is_right`. On success the connection is admitted, and no longer depends on the pair's
     /// password.
-    pub fn count_user_login(&mut self, is_right: bool) -> bool {
+    pub(crate) fn count_user_login(&mut self, is_right: bool) -> bool {
         if is_right {
             self.login.forget_own();
         }
@@ -201,7 +201,7 @@ impl Admission {
     /// Checks whether this is the password of another pair that serves one of this pair's databases. If so,
     /// it lets the connection select those databases and returns true. It returns false if the connection is
     /// not admitted yet, or the user is not `default`.
-    pub fn unlock(&mut self, user: &[u8], password: &[u8]) -> bool {
+    pub(crate) fn unlock(&mut self, user: &[u8], password: &[u8]) -> bool {
         let is_right = self.is_admitted() && user == USER && self.credentials.unlock(&self.login, password);
         if is_right {
             add(&self.traffic.counters.auth_cmds, 1);
@@ -210,37 +210,37 @@ impl Admission {
     }
 
     /// Returns whether the connection is admitted, and has presented the namespace's password if it has one.
-    pub fn may_open(&self, namespace: &Namespace) -> bool {
+    pub(crate) fn may_open(&self, namespace: &Namespace) -> bool {
         self.is_admitted() && self.credentials.may_select(&self.login, namespace)
     }
 
     /// Forgets all presented passwords, so that the client has to log in again. Until then, the connection
     /// counts against the limit on unauthenticated connections.
-    pub fn log_out(&mut self, connections_max: u32) {
+    pub(crate) fn log_out(&mut self, connections_max: u32) {
         self.login.forget_all();
         self.is_admitted = !self.has_password();
         self.take_login_slot(connections_max);
     }
 
     /// Like [`Self::log_out`], also on a pair without a password.
-    pub fn require_login(&mut self, connections_max: u32) {
+    pub(crate) fn require_login(&mut self, connections_max: u32) {
         self.login.forget_all();
         self.is_admitted = false;
         self.take_login_slot(connections_max);
     }
 
-    pub fn is_of_control_socket(&self) -> bool {
+    pub(crate) fn is_of_control_socket(&self) -> bool {
         self.is_of_control_socket
     }
 
-    pub fn save(&self) -> SavedLogin {
+    pub(crate) fn save(&self) -> SavedLogin {
         let (own, others) = self.login.passwords();
         SavedLogin { is_admitted: self.is_admitted, failed_logins: self.failed_logins, own, others }
     }
 
     /// Repeats a saved login with the pair's current passwords. Returns false if the connection was admitted
     /// and no longer is. `is_acl_user` says that its login does not depend on the pair's password.
-    pub fn restore(&mut self, saved: SavedLogin, is_acl_user: bool) -> bool {
+    pub(crate) fn restore(&mut self, saved: SavedLogin, is_acl_user: bool) -> bool {
         self.failed_logins = saved.failed_logins;
         if self.credentials.restore(&self.login, saved.own, saved.others) || is_acl_user {
             (self.is_admitted, self.place) = (true, None);
@@ -249,7 +249,7 @@ impl Admission {
     }
 
     /// Returns whether the connection must be closed because of too many wrong passwords.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.failed_logins >= FAILED_LOGINS_MAX
     }
 }

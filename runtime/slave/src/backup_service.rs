@@ -121,7 +121,7 @@ async fn copy_to_log(output: ChildStderr) -> String {
 }
 
 impl BackupService {
-    pub fn new(directory: &Path) -> Arc<BackupService> {
+    pub(crate) fn new(directory: &Path) -> Arc<BackupService> {
         Arc::new(BackupService {
             directory: directory.to_owned(),
             state: Mutex::default(),
@@ -132,7 +132,7 @@ impl BackupService {
     }
 
     /// Keeps a service running while the settings exist, and replaces it when its files change.
-    pub async fn supervise(self: Arc<Self>) {
+    pub(crate) async fn supervise(self: Arc<Self>) {
         loop {
             self.poll().await;
             self.note_findings(self.findings().await);
@@ -144,7 +144,7 @@ impl BackupService {
     }
 
     /// Ends the service for good.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         let mut state = self.state.lock().await;
         state.is_closed = true;
         state.stop().await;
@@ -210,7 +210,7 @@ impl BackupService {
     }
 
     /// Returns `None` if this slave is no backup node. A service that has failed has no current findings.
-    pub async fn findings(&self) -> Option<Findings> {
+    pub(crate) async fn findings(&self) -> Option<Findings> {
         #[derive(serde::Deserialize)]
         struct Saved {
             inputs_digest: String,
@@ -236,7 +236,7 @@ impl BackupService {
         }
     }
 
-    pub fn write_metrics(&self, text: &mut Text) {
+    pub(crate) fn write_metrics(&self, text: &mut Text) {
         let Some(findings) = self.findings.lock().clone() else { return };
         for problem in &findings.problems {
             let [id, kind, effect] =
@@ -248,13 +248,13 @@ impl BackupService {
     }
 
     /// Answers the call for the report.
-    pub async fn answer_report(&self) -> CallReply {
+    pub(crate) async fn answer_report(&self) -> CallReply {
         self.must_poll.notify_one();
         CallReply::BackupReport(self.report().await.map(Box::new))
     }
 
     /// Makes the service begin as it does with new settings. A service that has never run does so anyway.
-    pub async fn start_over(&self) -> CallReply {
+    pub(crate) async fn start_over(&self) -> CallReply {
         let mark = dkc_platform::clock::now_ms().to_string();
         match if_exists(tokio::fs::write(self.directory.join(START_OVER_FILE), mark).await) {
             Ok(_) => self.answer_report().await,

@@ -33,12 +33,12 @@ pub(crate) enum Fetch {
 
 impl CommandTarget {
     /// Returns whether the reply may be dropped and read again.
-    pub fn is_repeatable(&self) -> bool {
+    pub(crate) fn is_repeatable(&self) -> bool {
         matches!(self.fetch, Some(Fetch::Record | Fetch::Operations(_)))
     }
 
     /// Returns the bytes of the key, or an empty slice for a command without a key.
-    pub fn name(&self) -> &[u8] {
+    pub(crate) fn name(&self) -> &[u8] {
         self.key.as_ref().map_or(&[], |key| &key.bytes)
     }
 }

@@ -43,7 +43,7 @@ struct Console {
 impl Consoles {
     /// Answers [`dkc_cluster::control::ControlRequest::Console`]. `handler` is `None` if the console must
     /// not be opened.
-    pub async fn exchange(
+    pub(crate) async fn exchange(
         &self,
         id: u64,
         handler: Option<ConsoleHandler>,

@@ -53,17 +53,17 @@ struct PresentedPasswords {
 impl Login {
     /// Records that the connection now acts as an ACL user, so that it no longer depends on the pair's
     /// password.
-    pub fn forget_own(&self) {
+    pub(crate) fn forget_own(&self) {
         self.presented.lock().own = None;
     }
 
     /// Returns the pair's password with which the connection has logged in, and the passwords of other pairs.
-    pub fn passwords(&self) -> (Option<PasswordHash>, Vec<PasswordHash>) {
+    pub(crate) fn passwords(&self) -> (Option<PasswordHash>, Vec<PasswordHash>) {
         let presented = self.presented.lock();
         (presented.own, presented.others.clone())
     }
 
-    pub fn forget_all(&self) {
+    pub(crate) fn forget_all(&self) {
         let mut presented = self.presented.lock();
         presented.own = None;
         presented.others.clear();
@@ -92,7 +92,7 @@ impl State {
 }
 
 impl Credentials {
-    pub fn new(pair: &Pair, databases: Databases) -> Arc<Credentials> {
+    pub(crate) fn new(pair: &Pair, databases: Databases) -> Arc<Credentials> {
         let state = State { passwords: pair.passwords().collect(), databases, logins: Vec::new() };
         Arc::new(Credentials {
             has_password: pair.password_sha256.is_some(),
@@ -102,7 +102,7 @@ impl Credentials {
         })
     }
 
-    pub fn has_password(&self) -> bool {
+    pub(crate) fn has_password(&self) -> bool {
         self.has_password
     }
 
@@ -185,12 +185,12 @@ impl Credentials {
 
     /// Returns whether a reload can change the databases to `wanted` with [`Self::replace`], without
     /// reopening the pair.
-    pub fn can_become(&self, wanted: &Databases) -> bool {
+    pub(crate) fn can_become(&self, wanted: &Databases) -> bool {
         self.state.lock().databases.are_all_in(wanted)
     }
 
     /// Replaces the passwords, and closes the connections that depend on a dropped one or lack a new one.
-    pub fn replace(&self, pair: &Pair, databases: Databases) {
+    pub(crate) fn replace(&self, pair: &Pair, databases: Databases) {
         let mut state = self.state.lock();
         let logins = std::mem::take(&mut state.logins);
         let before = std::mem::replace(
@@ -218,7 +218,7 @@ impl Credentials {
 
     /// Returns the number of open connections that have presented one of these passwords, to log in or to
     /// unlock another database.
-    pub fn connections_with(&self, passwords: &[PasswordHash]) -> usize {
+    pub(crate) fn connections_with(&self, passwords: &[PasswordHash]) -> usize {
         let has_one = |login: &Arc<Login>| {
             let presented = login.presented.lock();
             presented.own.iter().chain(&presented.others).any(|password| passwords.contains(password))
@@ -228,7 +228,7 @@ impl Credentials {
 
     /// Returns the number of logins with an old password since the pair was opened. Unlocking another
     /// database counts as a login.
-    pub fn old_logins(&self) -> u64 {
+    pub(crate) fn old_logins(&self) -> u64 {
         self.old_logins.load(Ordering::Relaxed)
     }
 }

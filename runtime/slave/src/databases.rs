@@ -31,7 +31,7 @@ pub(super) fn namespace_of(own: &Namespace, number: u32) -> Result<Namespace, St
 
 impl Databases {
     /// Collects the databases of `pair` from the list of all pairs.
-    pub fn for_pair(pair: &Pair, all: &[Pair]) -> Databases {
+    pub(crate) fn for_pair(pair: &Pair, all: &[Pair]) -> Databases {
         if pair.protocol != Protocol::Redis {
             return Databases::default();
         }
@@ -54,7 +54,7 @@ impl Databases {
     /// Returns whether the pair's connections may stay open when a reload replaces these databases with
     /// `others`. That requires three things: no database is removed, no added database has a password, and
     /// every other database is unchanged or keeps at least one of its passwords.
-    pub fn are_all_in(&self, others: &Databases) -> bool {
+    pub(crate) fn are_all_in(&self, others: &Databases) -> bool {
         let is_new = |database: &&Database| !self.0.iter().any(|item| item.namespace == database.namespace);
         let is_compatible = |database: &Database, other: &Database| {
             let shares_password = || database.passwords.iter().any(|own| other.passwords.contains(own));
@@ -65,28 +65,28 @@ impl Databases {
     }
 
     /// Returns the passwords that unlock the namespace. Empty if none is needed.
-    pub fn passwords_of(&self, namespace: &Namespace) -> &[PasswordHash] {
+    pub(crate) fn passwords_of(&self, namespace: &Namespace) -> &[PasswordHash] {
         let database = self.0.iter().find(|database| database.namespace == *namespace);
         database.map_or(&[], |database| &database.passwords)
     }
 
     /// Returns whether another pair of the slave serves the namespace.
-    pub fn has_pair_for(&self, namespace: &Namespace) -> bool {
+    pub(crate) fn has_pair_for(&self, namespace: &Namespace) -> bool {
         self.0.iter().any(|database| database.namespace == *namespace)
     }
 
     /// Returns the namespaces that need a password.
-    pub fn protected_namespaces(&self) -> impl Iterator<Item = &Namespace> {
+    pub(crate) fn protected_namespaces(&self) -> impl Iterator<Item = &Namespace> {
         self.0.iter().filter(|database| !database.passwords.is_empty()).map(|database| &database.namespace)
     }
 
     /// Returns whether the password unlocks any of the databases.
-    pub fn have(&self, password: &PasswordHash) -> bool {
+    pub(crate) fn have(&self, password: &PasswordHash) -> bool {
         self.0.iter().any(|database| database.passwords.contains(password))
     }
 
     /// Returns whether the password unlocks a database only until a rotation ends.
-    pub fn is_old(&self, password: &PasswordHash) -> bool {
+    pub(crate) fn is_old(&self, password: &PasswordHash) -> bool {
         self.0.iter().any(|database| {
             database.passwords.contains(password) && !database.current_passwords.contains(password)
         })

@@ -30,7 +30,7 @@ pub(crate) struct PairEmulation {
 }
 
 impl PairEmulation {
-    pub fn for_pair(pair: &Pair) -> PairEmulation {
+    pub(crate) fn for_pair(pair: &Pair) -> PairEmulation {
         let emulation = PairEmulation { kind: pair.emulate.clone(), ..PairEmulation::default() };
         emulation.announce(pair);
         emulation
@@ -38,7 +38,7 @@ impl PairEmulation {
 
     /// Sets the reported addresses to the pair's `announce` list, or to its listen address if that list is
     /// empty.
-    pub fn announce(&self, pair: &Pair) {
+    pub(crate) fn announce(&self, pair: &Pair) {
         *self.addresses.lock() = if pair.announce.is_empty() {
             pair.listen.parse().into_iter().collect()
         } else {
@@ -52,7 +52,7 @@ impl PairEmulation {
     }
 
     /// Records whether a sibling is running. If it has just stopped, a Sentinel calls the clients to itself.
-    pub fn record_probe(&self, sibling: &NodeAddress, is_running: bool) {
+    pub(crate) fn record_probe(&self, sibling: &NodeAddress, is_running: bool) {
         let (addresses, mut running) = (self.addresses.lock(), self.running.lock());
         if is_running && addresses.contains(sibling) {
             running.insert(sibling.clone());
@@ -64,7 +64,7 @@ impl PairEmulation {
     }
 
     /// Records whether this slave is cut off. If that has just begun, a Sentinel sends its clients away.
-    pub fn record_cut_off(&self, is_cut_off: bool) {
+    pub(crate) fn record_cut_off(&self, is_cut_off: bool) {
         let (was_cut_off, nodes) = (self.is_cut_off.swap(is_cut_off, Ordering::Relaxed), self.addresses());
         if let at @ 1.. = self.primary_for(None, &nodes)
             && !was_cut_off
@@ -73,7 +73,7 @@ impl PairEmulation {
         }
     }
 
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         self.is_cut_off.load(Ordering::Relaxed)
     }
 
@@ -85,7 +85,7 @@ impl PairEmulation {
     }
 
     /// Returns a receiver of the future `+switch-master` messages.
-    pub fn switches(&self) -> watch::Receiver<Bytes> {
+    pub(crate) fn switches(&self) -> watch::Receiver<Bytes> {
         self.switch.subscribe()
     }
 
@@ -93,7 +93,7 @@ impl PairEmulation {
     /// Siblings that reach each other choose the same one. They prefer a sibling on the client's host, and
     /// spread other clients by rendezvous hashing, so that no slave gets all the load. Without a client,
     /// it is this pair unless that is cut off.
-    pub fn primary_for(&self, client: Option<IpAddr>, nodes: &[NodeAddress]) -> usize {
+    pub(crate) fn primary_for(&self, client: Option<IpAddr>, nodes: &[NodeAddress]) -> usize {
         let running = self.running.lock();
         let is_healthy = |at: usize, node| if at == 0 { !self.is_cut_off() } else { running.contains(node) };
         let mut candidates = nodes.iter().enumerate().filter(|(at, node)| is_healthy(*at, *node));
@@ -108,18 +108,18 @@ impl PairEmulation {
     }
 
     /// Returns the pair's own address, followed by its siblings' addresses.
-    pub fn addresses(&self) -> Vec<NodeAddress> {
+    pub(crate) fn addresses(&self) -> Vec<NodeAddress> {
         self.addresses.lock().clone()
     }
 
     /// Returns the pair's second address, unless `own`, its announced address, shows that clients connect
     /// through a port mapping.
-    pub fn second_sentinel(&self, own: &NodeAddress) -> Option<NodeAddress> {
+    pub(crate) fn second_sentinel(&self, own: &NodeAddress) -> Option<NodeAddress> {
         let is_local = own.host.ip().is_some_and(|ip| ip.is_loopback());
         self.second_address.filter(|second| is_local && second.port() == own.port)?.to_string().parse().ok()
     }
 
-    pub fn is_cluster(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         self.kind == Some(Emulation::Cluster)
     }
 }

@@ -22,11 +22,11 @@ use tokio::sync::Notify;
 pub(crate) struct SavedBytes(pub Bytes);
 
 impl SavedBytes {
-    pub fn list(words: &[Bytes]) -> Vec<SavedBytes> {
+    pub(crate) fn list(words: &[Bytes]) -> Vec<SavedBytes> {
         words.iter().cloned().map(SavedBytes).collect()
     }
 
-    pub fn words(list: Vec<SavedBytes>) -> Vec<Bytes> {
+    pub(crate) fn words(list: Vec<SavedBytes>) -> Vec<Bytes> {
         list.into_iter().map(|saved| saved.0).collect()
     }
 }
@@ -75,7 +75,7 @@ pub(crate) struct SavedPair {
 
 impl SavedPair {
     /// Returns whether the connections may continue on this pair. Each of them also checks its passwords.
-    pub fn continues_as(&self, pair: &Pair) -> bool {
+    pub(crate) fn continues_as(&self, pair: &Pair) -> bool {
         self.listen == pair.listen
             && self.protocol == pair.protocol
             && (self.namespace == pair.namespace || self.twin.as_ref() == Some(&pair.namespace))
@@ -94,17 +94,17 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    pub fn progress(&self) -> RestartProgress {
+    pub(crate) fn progress(&self) -> RestartProgress {
         let declined = || RestartProgress::Declined("this slave runs inside another program".into());
         self.progress.lock().clone().unwrap_or_else(declined)
     }
 
-    pub fn set_progress(&self, progress: RestartProgress) {
+    pub(crate) fn set_progress(&self, progress: RestartProgress) {
         *self.progress.lock() = Some(progress);
     }
 
     /// Asks for a restart, unless one is impossible or under way.
-    pub fn request(&self) {
+    pub(crate) fn request(&self) {
         if let Some(progress) = &mut *self.progress.lock()
             && *progress != RestartProgress::Restarting
         {
@@ -114,16 +114,16 @@ impl Handover {
     }
 
     /// From now on, a pair that stops saves its connections instead of closing them.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.is_under_way.store(true, Ordering::SeqCst);
     }
 
-    pub fn is_under_way(&self) -> bool {
+    pub(crate) fn is_under_way(&self) -> bool {
         self.is_under_way.load(Ordering::SeqCst)
     }
 
     /// Removes and returns what was saved for the pair with this address.
-    pub fn take_pairs(&self, listen: &str) -> Vec<SavedPair> {
+    pub(crate) fn take_pairs(&self, listen: &str) -> Vec<SavedPair> {
         self.pairs.lock().extract_if(.., |pair| pair.listen == listen).collect()
     }
 }

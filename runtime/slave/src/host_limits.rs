@@ -21,7 +21,7 @@ pub(super) struct FileLimit(u32);
 
 impl FileLimit {
     /// Reads the hard limit, to which a node raises its soft limit when it starts.
-    pub fn of_process() -> FileLimit {
+    pub(crate) fn of_process() -> FileLimit {
         let files = getrlimit(Resource::RLIMIT_NOFILE).ok().and_then(|(_, hard)| hard.try_into().ok());
         FileLimit::new(files.unwrap_or(u32::MAX))
     }
@@ -31,7 +31,7 @@ impl FileLimit {
     }
 
     /// Lowers `connections_max` to the number of connections that fit, with a warning.
-    pub fn fit(self, connections_max: u32) -> u32 {
+    pub(crate) fn fit(self, connections_max: u32) -> u32 {
         let possible = self.0 - OWN_FILES.min(self.0 / 4);
         if possible < connections_max {
             tracing::warn!(
@@ -45,7 +45,7 @@ impl FileLimit {
 
     /// Returns whether a new connection leaves the reserve free. The kernel assigns the lowest free number,
     /// so this counts all files of the process, and also the connections that still await their refusal.
-    pub fn admits(&mut self, socket: BorrowedFd<'_>) -> bool {
+    pub(crate) fn admits(&mut self, socket: BorrowedFd<'_>) -> bool {
         let number = socket.as_raw_fd().unsigned_abs();
         if number >= self.0 {
             // An operator may have raised the limit of the running process.

@@ -40,7 +40,7 @@ const MARK_COUNT_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
 impl<P: Protocol> Service<P> {
     /// Returns up to `limit` keys after the scan position `after`, all from one tablet, and the position at
     /// which to continue. That position is `None` at the end of the last tablet.
-    pub async fn keys_behind(
+    pub(crate) async fn keys_behind(
         &self,
         namespace: &Namespace,
         after: Bytes,
@@ -56,13 +56,13 @@ impl<P: Protocol> Service<P> {
     }
 
     /// Returns the number of live records in a namespace and their size in bytes, summed over all tablets.
-    pub async fn count(&self, namespace: &Namespace) -> Result<(u64, u64), RouteError> {
+    pub(crate) async fn count(&self, namespace: &Namespace) -> Result<(u64, u64), RouteError> {
         self.router.count_on_all_tablets(Read::Count { namespace: namespace.clone() }).await
     }
 
     /// Returns the number of keys for `DBSIZE`. After a restart, the tablets first have to count the marks of
     /// an upstream. After [`MARK_COUNT_WAIT`], the result includes the marks that are not counted yet.
-    pub async fn count_for_dbsize(&self, namespace: &Namespace) -> Result<u64, RouteError> {
+    pub(crate) async fn count_for_dbsize(&self, namespace: &Namespace) -> Result<u64, RouteError> {
         let until = tokio::time::Instant::now() + MARK_COUNT_WAIT;
         loop {
             let census = self.router.read_namespace(Read::Expiring { namespace: namespace.clone() });
@@ -77,7 +77,7 @@ impl<P: Protocol> Service<P> {
 
     /// Returns the quota of a namespace, if it has one. The outer `None` means that the cluster has not
     /// answered in time.
-    pub async fn quota_for_stats(&self, namespace: &Namespace) -> Option<Option<Quota>> {
+    pub(crate) async fn quota_for_stats(&self, namespace: &Namespace) -> Option<Option<Quota>> {
         let question = Read::Channels(Box::new(LeaderQuery::new(namespace.clone(), LeaderQueryKind::Quota)));
         match with_stats_timeout(self.router.execute(Command::Read(question))).await?.ok()? {
             Reply::Value(Value::Text(packed)) => unpack(&packed, "quota").ok(),
@@ -86,7 +86,7 @@ impl<P: Protocol> Service<P> {
     }
 
     /// Returns the number of evicted keys, or `None` if a tablet fails or does not answer in time.
-    pub async fn evicted_for_stats(&self, namespace: &Namespace) -> Option<u64> {
+    pub(crate) async fn evicted_for_stats(&self, namespace: &Namespace) -> Option<u64> {
         if self.quota_for_stats(namespace).await?.is_none() {
             return Some(0);
         }
@@ -95,7 +95,7 @@ impl<P: Protocol> Service<P> {
     }
 
     /// Like [`Self::count`], but returns `None` if a tablet fails or does not answer in time.
-    pub async fn count_for_stats(&self, namespace: &Namespace) -> Option<(u64, u64)> {
+    pub(crate) async fn count_for_stats(&self, namespace: &Namespace) -> Option<(u64, u64)> {
         with_stats_timeout(self.count(namespace)).await?.ok()
     }
 
@@ -103,7 +103,7 @@ impl<P: Protocol> Service<P> {
     /// until all have finished. If it runs out of time or a tablet fails, it returns the last sum, which is
     /// too low, and a later call continues the count. Returns `None` if not even the first round succeeds,
     /// for example because a server's release cannot count these keys.
-    pub async fn expiry_counts_for_stats(&self, namespace: &Namespace) -> Option<ExpiryCounts> {
+    pub(crate) async fn expiry_counts_for_stats(&self, namespace: &Namespace) -> Option<ExpiryCounts> {
         let mut latest = None;
         let count = async {
             while latest.is_none_or(|counts: ExpiryCounts| counts.is_partial) {
@@ -154,7 +154,7 @@ impl<P: Protocol> Service<P> {
     }
 
     /// Removes the keys that listings must omit, because they are internal to a migration from an upstream.
-    pub async fn without_hidden(
+    pub(crate) async fn without_hidden(
         &self,
         namespace: &Namespace,
         mut keys: Vec<Bytes>,

@@ -128,7 +128,7 @@ impl<P: Protocol> Listener<P> {
     /// Accepts connections until `stop` is true. Then it drops the socket and `stop`, which tells a reload
     /// that the address is released. It closes idle connections, and gives busy ones `STOP_TIMEOUT` to
     /// finish. In a restart, it saves the connections for the next program.
-    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
         for (stream, saved) in self.restore() {
             let noted = Arc::new(WaitState::new(is_ending.clone()));
@@ -223,7 +223,7 @@ impl<P: Protocol> Listener<P> {
 
     /// Returns the function that serves an operator's console. The console's own time limit replaces the
     /// timeouts of a client.
-    pub fn console_handler(&self) -> ConsoleHandler {
+    pub(crate) fn console_handler(&self) -> ConsoleHandler {
         let service = self.service.clone();
         Arc::new(move |stream| {
             let service = service.clone();
@@ -396,7 +396,7 @@ async fn wait_for_handshake_turn() {
 }
 
 impl Socket {
-    pub async fn bind(listen: &str) -> io::Result<Socket> {
+    pub(crate) async fn bind(listen: &str) -> io::Result<Socket> {
         if listen.starts_with('/') {
             open_unix(Path::new(listen))
         } else {
@@ -405,7 +405,7 @@ impl Socket {
     }
 
     /// Continues to listen on a socket from the slave's previous program.
-    pub fn adopt(listen: &str, socket: OwnedFd) -> io::Result<Socket> {
+    pub(crate) fn adopt(listen: &str, socket: OwnedFd) -> io::Result<Socket> {
         if listen.starts_with('/') {
             Ok(Socket::Unix(UnixListener::from_std(socket.into())?, listen.into()))
         } else {
@@ -414,7 +414,7 @@ impl Socket {
     }
 
     /// Returns another descriptor of the socket, for the slave's next program.
-    pub fn duplicate(&self) -> io::Result<OwnedFd> {
+    pub(crate) fn duplicate(&self) -> io::Result<OwnedFd> {
         match self {
             Socket::Tcp(listener) => listener.as_fd().try_clone_to_owned(),
             Socket::Unix(listener, _) => listener.as_fd().try_clone_to_owned(),
@@ -422,7 +422,7 @@ impl Socket {
     }
 
     /// Returns the local TCP address, or `None` for a Unix socket.
-    pub fn address(&self) -> Option<SocketAddr> {
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
         match self {
             Socket::Tcp(listener) => listener.local_addr().ok(),
             Socket::Unix(..) => None,

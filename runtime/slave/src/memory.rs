@@ -108,7 +108,7 @@ fn split_budget(bytes: usize) -> (usize, usize) {
 }
 
 impl Memory {
-    pub fn new(bytes: usize) -> Arc<Memory> {
+    pub(crate) fn new(bytes: usize) -> Arc<Memory> {
         let (common, reserve) = split_budget(bytes);
         Arc::new(Memory {
             common: Pool::new(common),
@@ -119,40 +119,40 @@ impl Memory {
     }
 
     /// Changes the budget. Connections keep their current reservations even if those exceed the new budget.
-    pub fn set_bytes(&self, bytes: usize) {
+    pub(crate) fn set_bytes(&self, bytes: usize) {
         let (common, reserve) = split_budget(bytes);
         self.common.resize(common);
         self.reserve.resize(reserve);
     }
 
     /// Returns whether any connection is waiting for memory.
-    pub fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
     /// Returns the whole budget, which is `slave_memory_bytes`.
-    pub fn total_bytes(&self) -> usize {
+    pub(crate) fn total_bytes(&self) -> usize {
         (self.common.units() + self.reserve.units()) * UNIT_BYTES
     }
 
-    pub fn free_bytes(&self) -> usize {
+    pub(crate) fn free_bytes(&self) -> usize {
         (self.common.free.available_permits() + self.reserve.free.available_permits()) * UNIT_BYTES
     }
 
     /// Returns a new share, which has reserved nothing yet.
-    pub fn share(self: &Arc<Memory>) -> Arc<MemoryShare> {
+    pub(crate) fn share(self: &Arc<Memory>) -> Arc<MemoryShare> {
         Arc::new(MemoryShare { memory: self.clone(), held: Mutex::default() })
     }
 
     /// Waits until values of this total size fit within `LARGE_IN_FLIGHT_MAX_BYTES`, so that they may be
     /// requested from the servers. Small values are permitted at once. Returns `None` on timeout.
-    pub async fn acquire_permit(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
+    pub(crate) async fn acquire_permit(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
         let waiting = tokio::time::timeout(timeout, self.in_flight.acquire_many(permit_units(bytes)));
         Some(InFlightPermit { _permits: waiting.await.ok()?.ok()? })
     }
 
     /// Like [`Self::acquire_permit`], but does not wait.
-    pub fn try_acquire_permit(&self, bytes: usize) -> Option<InFlightPermit<'_>> {
+    pub(crate) fn try_acquire_permit(&self, bytes: usize) -> Option<InFlightPermit<'_>> {
         Some(InFlightPermit { _permits: self.in_flight.try_acquire_many(permit_units(bytes)).ok()? })
     }
 
@@ -201,12 +201,12 @@ fn units_of(used_bytes: usize) -> usize {
 }
 
 impl MemoryShare {
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         self.held.lock().used_bytes
     }
 
     /// Reserves this many additional bytes if they are free now, and returns whether it did.
-    pub fn try_take(&self, bytes: usize) -> bool {
+    pub(crate) fn try_take(&self, bytes: usize) -> bool {
         let mut held = self.held.lock();
         let used_bytes = held.used_bytes.saturating_add(bytes);
         let missing = held.missing_units(used_bytes);
@@ -220,7 +220,7 @@ impl MemoryShare {
 
     /// Like [`Self::try_take`], but waits for memory. Returns false on timeout, or at once if this connection
     /// would need more than the whole common pool.
-    pub async fn take(&self, bytes: usize, timeout: Duration) -> bool {
+    pub(crate) async fn take(&self, bytes: usize, timeout: Duration) -> bool {
         if self.try_take(bytes) {
             return true;
         }
@@ -244,7 +244,11 @@ impl MemoryShare {
 
     /// Waits for the turn of large values of this total size, and then reserves their memory. In this order,
     /// the connections in the queue hold no memory. Returns `None` if either wait fails.
-    pub async fn take_with_permit(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
+    pub(crate) async fn take_with_permit(
+        &self,
+        bytes: usize,
+        timeout: Duration,
+    ) -> Option<InFlightPermit<'_>> {
         let until = Instant::now() + timeout;
         let permit = self.memory.acquire_permit(bytes, timeout).await?;
         self.take(bytes, until.saturating_duration_since(Instant::now())).await.then_some(permit)
@@ -252,7 +256,7 @@ impl MemoryShare {
 
     /// Sets the connection's usage to `used_bytes`, and returns any memory reserved beyond that to the
     /// budget. It never reserves more.
-    pub fn settle(&self, used_bytes: usize) {
+    pub(crate) fn settle(&self, used_bytes: usize) {
         let mut held = self.held.lock();
         held.used_bytes = used_bytes;
         let surplus = (held.common_units + held.reserve_units).saturating_sub(units_of(used_bytes));

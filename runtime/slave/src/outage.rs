@@ -14,11 +14,11 @@ pub(crate) struct Outage(Mutex<Option<Instant>>);
 
 impl Outage {
     /// Records an outage, which counts as recent for `length`.
-    pub fn note(&self, length: Duration) {
+    pub(crate) fn note(&self, length: Duration) {
         *self.0.lock() = Some(Instant::now() + length);
     }
 
-    pub fn is_recent(&self) -> bool {
+    pub(crate) fn is_recent(&self) -> bool {
         self.0.lock().is_some_and(|until| Instant::now() < until)
     }
 }

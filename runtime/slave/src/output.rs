@@ -55,15 +55,15 @@ impl Buf for Pieces {
 
 impl Output {
     /// Returns the buffer to which small pieces are appended.
-    pub fn buffer(&mut self) -> &mut BytesMut {
+    pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    pub fn put(&mut self, bytes: &[u8]) {
+    pub(crate) fn put(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    pub fn put_value(&mut self, value: Bytes) {
+    pub(crate) fn put_value(&mut self, value: Bytes) {
         if value.len() < SHARED_MIN_BYTES {
             return self.put(&value);
         }
@@ -71,7 +71,7 @@ impl Output {
         self.pieces.0.push_back(value);
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.buffer.is_empty() && self.pieces.0.is_empty()
     }
 
@@ -81,12 +81,12 @@ impl Output {
         }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.pieces.remaining() + self.buffer.len()
     }
 
     /// Writes as much as the stream accepts in one call, and returns the number of bytes.
-    pub fn poll_write(
+    pub(crate) fn poll_write(
         &mut self,
         context: &mut Context<'_>,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -114,7 +114,7 @@ impl Output {
     }
 
     /// Passes the unsent bytes to `receive` in order, and removes them.
-    pub fn drain(&mut self, mut receive: impl FnMut(&[u8])) {
+    pub(crate) fn drain(&mut self, mut receive: impl FnMut(&[u8])) {
         self.pieces.0.iter().for_each(|piece| receive(piece));
         receive(&self.buffer);
         *self = Output::default();

@@ -62,7 +62,7 @@ pub(super) struct ClosingPairs(Vec<watch::Sender<bool>>);
 
 impl ClosingPairs {
     /// Waits until these pairs have released their sockets. A socket that a new pair reuses stays open.
-    pub async fn addresses_are_free(self) {
+    pub(crate) async fn addresses_are_free(self) {
         for stop in self.0 {
             stop.closed().await;
         }
@@ -70,12 +70,12 @@ impl ClosingPairs {
 }
 
 impl Pairs {
-    pub fn new(shared: Arc<SharedResources>) -> Pairs {
+    pub(crate) fn new(shared: Arc<SharedResources>) -> Pairs {
         Pairs { shared, state: Mutex::default() }
     }
 
     /// Returns a socket for each pair, in order. It reuses open sockets and binds the missing ones.
-    pub async fn bind(&self, wanted: &[Pair]) -> Result<Vec<Arc<Socket>>, SlaveError> {
+    pub(crate) async fn bind(&self, wanted: &[Pair]) -> Result<Vec<Arc<Socket>>, SlaveError> {
         let mut sockets = Vec::new();
         for Pair { listen, .. } in wanted {
             let known = self.socket(listen).or_else(|| self.state.lock().offered.remove(listen));
@@ -91,7 +91,7 @@ impl Pairs {
     }
 
     /// Lets the router learn whether the pairs that get another namespace are only renamed to their twins.
-    pub async fn ask_for_twins(&self, wanted: &[Pair]) {
+    pub(crate) async fn ask_for_twins(&self, wanted: &[Pair]) {
         let changes_layout = |pair: &&Pair| {
             let is_spread = pair.namespace.tag().is_none();
             wanted.iter().any(|new| new.listen == pair.listen && new.namespace.tag().is_none() != is_spread)
@@ -122,12 +122,12 @@ impl Pairs {
     }
 
     /// Provides sockets for the next [`Self::bind`] and [`Self::replace`], which closes the unused ones.
-    pub fn offer(&self, sockets: HashMap<String, Arc<Socket>>) {
+    pub(crate) fn offer(&self, sockets: HashMap<String, Arc<Socket>>) {
         self.state.lock().offered = sockets;
     }
 
     /// Returns all listening sockets with their addresses.
-    pub fn sockets(&self) -> Vec<(String, Arc<Socket>)> {
+    pub(crate) fn sockets(&self) -> Vec<(String, Arc<Socket>)> {
         let mut sockets = Vec::new();
         for Endpoint { pair, socket, second_socket, .. } in &self.state.lock().open {
             sockets.push((pair.listen.clone(), socket.clone()));
@@ -137,12 +137,12 @@ impl Pairs {
         sockets
     }
 
-    pub fn is_open(&self, pair: &Pair) -> bool {
+    pub(crate) fn is_open(&self, pair: &Pair) -> bool {
         self.socket(&pair.listen).is_some()
     }
 
     /// Returns the entrance of the first Redis pair that serves the namespace.
-    pub fn redis_console_handler(&self, namespace: &Namespace) -> Option<ConsoleHandler> {
+    pub(crate) fn redis_console_handler(&self, namespace: &Namespace) -> Option<ConsoleHandler> {
         let serves = |pair: &Pair| {
             pair.protocol == Protocol::Redis
                 && self.shared.router.in_family_of(namespace, &pair.namespace) == *namespace
@@ -160,7 +160,7 @@ impl Pairs {
     /// time that a write in flight can still take. If the cache or follower reads are switched on for the
     /// first time, reads go to the leaders for at least that long, because those writes were not recorded.
     /// Must be called inside a Tokio runtime.
-    pub fn replace(
+    pub(crate) fn replace(
         &self,
         wanted: &[Pair],
         sockets: Vec<Arc<Socket>>,
@@ -222,7 +222,7 @@ impl Pairs {
     }
 
     /// Closes all pairs, and waits until their connections have ended.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         let mut tasks = {
             let mut state = self.state.lock();
             for endpoint in &state.open {
@@ -234,13 +234,13 @@ impl Pairs {
     }
 
     /// Returns `ADDRESS (protocol)` for each open pair.
-    pub fn listeners(&self) -> Vec<String> {
+    pub(crate) fn listeners(&self) -> Vec<String> {
         let listener = |Endpoint { pair, .. }: &Endpoint| format!("{} ({})", pair.listen, pair.protocol);
         self.state.lock().open.iter().map(listener).collect()
     }
 
     /// Returns the addresses of the pairs that have refused a command with `CROSSSLOT`.
-    pub fn cross_slot(&self) -> Vec<String> {
+    pub(crate) fn cross_slot(&self) -> Vec<String> {
         let has_refused = |endpoint: &&Endpoint| {
             counts(&*endpoint.statistics).iter().any(|counted| matches!(counted, ("errors_cross_slot", 1..)))
         };
@@ -254,7 +254,7 @@ impl Pairs {
     }
 
     /// Returns the commands of each Redis pair that would cross slots if its namespace were spread.
-    pub fn crossings(&self) -> Vec<PairCrossings> {
+    pub(crate) fn crossings(&self) -> Vec<PairCrossings> {
         let report = |endpoint: &Endpoint| {
             let mut counts = counts(&*endpoint.statistics).into_iter();
             let (_, commands) = counts.find(|(name, _)| *name == "total_commands_processed")?;
@@ -264,14 +264,14 @@ impl Pairs {
     }
 
     /// Returns the slow commands, hot keys, big keys and busy clients of all open pairs.
-    pub fn activity(&self, slave: SlaveId) -> Activity {
+    pub(crate) fn activity(&self, slave: SlaveId) -> Activity {
         Activity::merged(self.state.lock().open.iter().map(|endpoint| endpoint.activity.report(slave)))
     }
 
     /// Returns two numbers that show whether a password rotation can end: the open connections that have
     /// presented a pair's old password, and the logins with an old password since the current pairs were
     /// opened.
-    pub fn old_password_use(&self) -> (u64, u64) {
+    pub(crate) fn old_password_use(&self) -> (u64, u64) {
         let open = &self.state.lock().open;
         let old: Vec<_> = open.iter().filter_map(|endpoint| endpoint.pair.old_password_sha256).collect();
         let connections =
@@ -279,7 +279,7 @@ impl Pairs {
         (connections, open.iter().map(|endpoint| endpoint.credentials.old_logins()).sum())
     }
 
-    pub fn upstreams(&self) -> Vec<UpstreamStatus> {
+    pub(crate) fn upstreams(&self) -> Vec<UpstreamStatus> {
         let state = self.state.lock();
         state
             .open
@@ -291,7 +291,7 @@ impl Pairs {
 
     /// Returns the counters of all pairs, open or closed, and of the read cache, since the slave started. A
     /// name may appear once for each pair.
-    pub fn counts(&self) -> Vec<(&'static str, u64)> {
+    pub(crate) fn counts(&self) -> Vec<(&'static str, u64)> {
         let own = &self.shared.own;
         let of_cache = if own.is_needed() { counts(&own.counters) } else { Vec::new() };
         let state = self.state.lock();

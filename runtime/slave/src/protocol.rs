@@ -293,7 +293,7 @@ pub(crate) enum Commands<M> {
 }
 
 impl<M: Iterator<Item = Command> + Clone> Commands<M> {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         match self {
             Commands::None => true,
             Commands::One(_) => false,
@@ -381,31 +381,31 @@ pub(crate) struct Service<P: Protocol> {
 }
 
 impl<P: Protocol> Service<P> {
-    pub fn serving_name(&self) -> Namespace {
+    pub(crate) fn serving_name(&self) -> Namespace {
         self.router.resolve(&self.namespace)
     }
 
     /// Returns the name that a database of this pair had when the pair was opened.
-    pub fn name_in_pair(&self, database: &Namespace) -> Namespace {
+    pub(crate) fn name_in_pair(&self, database: &Namespace) -> Namespace {
         self.router.in_family_of(&self.namespace, database)
     }
 
     /// Returns the pair's access to the cache and to follower reads, or `None` if no pair of the slave has
     /// ever enabled either. A pair that enables neither needs it too, to record its writes for the other
     /// pairs.
-    pub fn read_cache(&self) -> Option<&ReadCache> {
+    pub(crate) fn read_cache(&self) -> Option<&ReadCache> {
         self.read_cache.own.is_needed().then_some(&self.read_cache)
     }
 
     /// Records a write, so that later reads of its keys get no older value from the cache or a follower. Call
     /// this for every write that does not go through `Connection::execute`, which records its writes itself.
-    pub fn note_write(&self, command: &Command) {
+    pub(crate) fn note_write(&self, command: &Command) {
         self.read_cache().into_iter().for_each(|read_cache| read_cache.own.note(command));
     }
 
     /// Empties a namespace in the upstream, if there is one, and then on every tablet. The delay applies only
     /// to the tablets. Without one, they flush in one transaction if the servers support that.
-    pub async fn flush(&self, namespace: &Namespace, after_ms: u64) -> Result<(), RouteError> {
+    pub(crate) async fn flush(&self, namespace: &Namespace, after_ms: u64) -> Result<(), RouteError> {
         if let Some(upstream) = &self.upstream {
             upstream.flush(namespace).await?;
         }

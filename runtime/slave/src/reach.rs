@@ -21,17 +21,17 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Reach(Mutex<Option<Instant>>);
 
 impl Reach {
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         self.0.lock().is_some()
     }
 
-    pub fn cut_off_for(&self) -> Option<Duration> {
+    pub(crate) fn cut_off_for(&self) -> Option<Duration> {
         self.0.lock().map(|since| since.elapsed())
     }
 
     /// Checks periodically whether the router reaches the cluster, and records the result. A check may read
     /// from the namespace that `namespace` returns, so the slave must have the right to use it.
-    pub async fn watch(&self, router: &Router, namespace: impl Fn() -> Option<Namespace>) {
+    pub(crate) async fn watch(&self, router: &Router, namespace: impl Fn() -> Option<Namespace>) {
         let mut lost_at = None;
         loop {
             let is_reached = router.reaches_cluster(namespace().as_ref()).await;

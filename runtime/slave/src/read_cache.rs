@@ -131,7 +131,7 @@ impl WriteTimes {
 }
 
 impl RecentWrites {
-    pub fn new() -> RecentWrites {
+    pub(crate) fn new() -> RecentWrites {
         RecentWrites {
             started: Instant::now(),
             is_needed: AtomicBool::new(false),
@@ -151,7 +151,7 @@ impl RecentWrites {
     /// It also starts recording writes when a pair first enables a cache or follower reads. The writes in
     /// flight at that moment were not recorded, and may take another `untracked_max`. Until then every key
     /// counts as just written, so it is read from the leader and not cached.
-    pub fn serve(&self, pairs: &[Pair], untracked_max: Duration) {
+    pub(crate) fn serve(&self, pairs: &[Pair], untracked_max: Duration) {
         let bytes: u64 = pairs.iter().filter_map(|pair| pair.cache.as_ref()).map(|cache| cache.bytes).sum();
         match bytes {
             0 => self.cache.get().into_iter().for_each(Cache::clear),
@@ -168,11 +168,11 @@ impl RecentWrites {
 
     /// Counts every key as just written. After a restart in place, the writes of the previous program are
     /// unknown, so reads go to the leader for `staleness_max_ms`.
-    pub fn note_unknown_writes(&self) {
+    pub(crate) fn note_unknown_writes(&self) {
         self.drop_all(&self.written);
     }
 
-    pub fn is_needed(&self) -> bool {
+    pub(crate) fn is_needed(&self) -> bool {
         self.is_needed.load(Ordering::SeqCst)
     }
 
@@ -183,7 +183,7 @@ impl RecentWrites {
     /// Records a write and evicts its keys from the cache. A script or a flush empties the whole cache,
     /// because it may change any key. Call this when the write ends, whatever its outcome. A batch also calls
     /// it before the write begins.
-    pub fn note(&self, command: &Command) {
+    pub(crate) fn note(&self, command: &Command) {
         let Command::Write(write) = command else { return };
         if write.has_unnamed_keys() {
             return self.drop_all(&self.written);
@@ -267,11 +267,11 @@ pub(crate) struct SentCommands {
 
 impl ReadCache {
     /// Returns whether the pair may answer with outdated values.
-    pub fn may_be_stale(&self) -> bool {
+    pub(crate) fn may_be_stale(&self) -> bool {
         self.staleness_max_ms.is_some() || self.cache_ttl.is_some()
     }
 
-    pub fn for_pair(pair: &Pair, own: &Arc<RecentWrites>) -> ReadCache {
+    pub(crate) fn for_pair(pair: &Pair, own: &Arc<RecentWrites>) -> ReadCache {
         ReadCache {
             own: own.clone(),
             staleness_max_ms: pair.staleness_max_ms,
@@ -281,7 +281,7 @@ impl ReadCache {
 
     /// Returns the cached record for a plain get, if the entry is within the pair's `cache.ttl_ms` and the
     /// record itself has not expired.
-    pub fn cached(&self, command: &Command) -> Option<Record> {
+    pub(crate) fn cached(&self, command: &Command) -> Option<Record> {
         let (Command::Read(Read::Get { key }), Some(ttl)) = (command, self.cache_ttl) else { return None };
         let cached = self.own.cache.get()?.get(&key.fingerprint());
         let was_suspended = |age| self.own.standstill.is_possible_within(age);
@@ -299,7 +299,7 @@ impl ReadCache {
     /// Allows follower reads for these calls, except for keys that this slave wrote within
     /// `staleness_max_ms`. If the pair has a cache, it also asks the servers to send invalidations for the
     /// keys of plain gets.
-    pub fn prepare(&self, calls: &mut [Call]) -> SentCommands {
+    pub(crate) fn prepare(&self, calls: &mut [Call]) -> SentCommands {
         let sent = SentCommands {
             commands: calls.iter().map(|call| call.command.clone()).collect(),
             at: Instant::now(),
@@ -323,7 +323,7 @@ impl ReadCache {
     }
 
     /// Records the finished writes, and caches the records that were read.
-    pub fn learn(&self, sent: &SentCommands, outcomes: &[Result<Reply, RouteError>]) {
+    pub(crate) fn learn(&self, sent: &SentCommands, outcomes: &[Result<Reply, RouteError>]) {
         for (command, outcome) in sent.commands.iter().zip(outcomes) {
             match (command, outcome) {
                 (Command::Write(_), _) => self.own.note(command),

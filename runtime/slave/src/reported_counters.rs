@@ -11,11 +11,11 @@ impl<P: Protocol> Service<P> {
         counts(&self.traffic.counters).into_iter().chain(counts(&*self.statistics)).collect()
     }
 
-    pub fn shown_counts(&self) -> Vec<(&'static str, u64)> {
+    pub(crate) fn shown_counts(&self) -> Vec<(&'static str, u64)> {
         self.reset.since(self.counter_values())
     }
 
-    pub fn reset_shown_counts(&self) {
+    pub(crate) fn reset_shown_counts(&self) {
         self.reset.set(&self.counter_values());
     }
 }

@@ -87,7 +87,7 @@ impl SavedSlave {
 
     /// Executes the new program, with the pairs that have closed. If neither it nor the old program can be
     /// executed, the process exits, and its service manager starts it again.
-    pub fn hand_over(mut self, slave: &Slave) -> ! {
+    pub(crate) fn hand_over(mut self, slave: &Slave) -> ! {
         self.pairs = std::mem::take(&mut *slave.shared.handover.pairs.lock());
         let connections: usize = self.pairs.iter().map(|pair| pair.connections.len()).sum();
         tracing::info!(connections, "handing over to the new program");

@@ -39,7 +39,7 @@ pub(super) struct SavedRing {
 impl SavedRing {
     /// Loads the saved ring map and servers, and appends the configured servers that are not among them.
     /// Files of another cluster are ignored.
-    pub fn load(directory: &Path, config: &NodeConfig) -> SavedRing {
+    pub(crate) fn load(directory: &Path, config: &NodeConfig) -> SavedRing {
         let data = directory.join(layout::DATA_DIR);
         let ring = read(&data.join(RING_FILE), |bytes| decode_ring(bytes).map_err(|error| error.to_string()));
         let file = read(&data.join(SERVERS_FILE), |bytes| {

@@ -73,11 +73,11 @@ struct SocketOwners {
 
 impl Sources {
     /// Sets the TCP addresses on which the pairs listen.
-    pub fn listen_on(&self, addresses: Vec<SocketAddr>) {
+    pub(crate) fn listen_on(&self, addresses: Vec<SocketAddr>) {
         *self.listeners.lock() = addresses;
     }
 
-    pub fn count(self: &Arc<Sources>, source: Source) -> Option<UnixConnectionGuard> {
+    pub(crate) fn count(self: &Arc<Sources>, source: Source) -> Option<UnixConnectionGuard> {
         let Source::User(user) = source else { return None };
         *self.unix.lock().entry(user).or_default() += 1;
         Some(UnixConnectionGuard { sources: self.clone(), user })
@@ -85,7 +85,7 @@ impl Sources {
 
     /// Takes a permit for a new connection, or returns `None` if it must be refused. Beyond
     /// `connections_max`, a permit requires room in the reserve and a known local user with few connections.
-    pub async fn permit<'t>(
+    pub(crate) async fn permit<'t>(
         &self,
         source: Source,
         traffic: &'t Traffic,

@@ -81,12 +81,12 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    pub fn count(&self, reason: Reason) {
+    pub(crate) fn count(&self, reason: Reason) {
         add(&self.counts[reason as usize], 1);
         self.latest_s[reason as usize].store(of_servers::now_ms() / 1000, Ordering::Relaxed);
     }
 
-    pub fn by_reason(&self) -> BTreeMap<String, call::Refusals> {
+    pub(crate) fn by_reason(&self) -> BTreeMap<String, call::Refusals> {
         let mut all = BTreeMap::<_, call::Refusals>::new();
         for reason in Reason::ALL {
             let refusals = all.entry(reason.label().to_owned()).or_default();
@@ -96,7 +96,7 @@ impl Refusals {
         all
     }
 
-    pub fn write_metrics(&self, text: &mut Text) {
+    pub(crate) fn write_metrics(&self, text: &mut Text) {
         for (metric, values) in [(&SLAVE_REFUSALS, &self.counts), (&SLAVE_LAST_REFUSAL, &self.latest_s)] {
             for (reason, value) in Reason::ALL.into_iter().zip(values) {
                 let labels = format!("{{reason=\"{}\"}}", reason.label());
@@ -110,7 +110,7 @@ impl Refusals {
 pub(crate) struct ConnectionGuard<'a>(&'a AtomicU32);
 
 impl ConnectionGuard<'_> {
-    pub fn new(count: &AtomicU32) -> ConnectionGuard<'_> {
+    pub(crate) fn new(count: &AtomicU32) -> ConnectionGuard<'_> {
         count.fetch_add(1, Ordering::Relaxed);
         ConnectionGuard(count)
     }
@@ -139,7 +139,7 @@ impl Traffic {
     /// Takes a permit for a new connection, or returns `None` if `max` connections hold one. Connections that
     /// were evicted from `logins` are about to close and do not count, so that a burst of unauthenticated
     /// connections cannot use up the permits.
-    pub fn permit(&self, max: u32) -> Option<ConnectionPermit<'_>> {
+    pub(crate) fn permit(&self, max: u32) -> Option<ConnectionPermit<'_>> {
         let mut permits = self.permits.lock();
         if !self.is_below(*permits, max) {
             return None;
@@ -149,7 +149,7 @@ impl Traffic {
     }
 
     /// Returns whether [`Self::permit`] would succeed now.
-    pub fn has_room(&self, max: u32) -> bool {
+    pub(crate) fn has_room(&self, max: u32) -> bool {
         self.is_below(*self.permits.lock(), max)
     }
 
@@ -157,24 +157,24 @@ impl Traffic {
         permits.saturating_sub(self.logins.evicted()) < max as usize
     }
 
-    pub fn connection(&self) -> ConnectionGuard<'_> {
+    pub(crate) fn connection(&self) -> ConnectionGuard<'_> {
         add(&self.counters.total_connections, 1);
         ConnectionGuard::new(&self.connections)
     }
 
-    pub fn connections(&self) -> u32 {
+    pub(crate) fn connections(&self) -> u32 {
         self.connections.load(Ordering::Relaxed)
     }
 
-    pub fn count_blocked(&self) -> ConnectionGuard<'_> {
+    pub(crate) fn count_blocked(&self) -> ConnectionGuard<'_> {
         ConnectionGuard::new(&self.blocked)
     }
 
-    pub fn blocked_count(&self) -> u32 {
+    pub(crate) fn blocked_count(&self) -> u32 {
         self.blocked.load(Ordering::Relaxed)
     }
 
-    pub fn count_failure(&self, is_outcome_unknown: bool) {
+    pub(crate) fn count_failure(&self, is_outcome_unknown: bool) {
         let TrafficCounters { errors, outcomes_unknown, .. } = &self.counters;
         add(if is_outcome_unknown { outcomes_unknown } else { errors }, 1);
     }
@@ -214,12 +214,12 @@ pub(crate) fn write_metrics(text: &mut Text, counters: Vec<(&'static str, u64)>)
 pub(crate) struct CounterBaseline(Mutex<Vec<u64>>);
 
 impl CounterBaseline {
-    pub fn set(&self, counted: &[(&'static str, u64)]) {
+    pub(crate) fn set(&self, counted: &[(&'static str, u64)]) {
         *self.0.lock() = counted.iter().map(|(_, count)| *count).collect();
     }
 
     /// Subtracts the values at the last reset from `counted`.
-    pub fn since(&self, mut counted: Vec<(&'static str, u64)>) -> Vec<(&'static str, u64)> {
+    pub(crate) fn since(&self, mut counted: Vec<(&'static str, u64)>) -> Vec<(&'static str, u64)> {
         let before = self.0.lock();
         counted
             .iter_mut()

@@ -74,7 +74,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    pub fn from_parameters(parameters: &Parameters) -> Limits {
+    pub(crate) fn from_parameters(parameters: &Parameters) -> Limits {
         Limits {
             idle: Duration::from_millis(parameters.client_idle_timeout_ms),
             stall: Duration::from_millis(parameters.client_stall_timeout_ms),
@@ -107,17 +107,17 @@ pub(crate) struct WaitState {
 }
 
 impl WaitState {
-    pub fn new(is_ending: Arc<AtomicBool>) -> WaitState {
+    pub(crate) fn new(is_ending: Arc<AtomicBool>) -> WaitState {
         WaitState { is_ending, ..WaitState::default() }
     }
 
     /// Returns whether the pair has stopped, in which case the connection must not begin a new request.
-    pub fn is_ending(&self) -> bool {
+    pub(crate) fn is_ending(&self) -> bool {
         self.is_ending.load(Ordering::Relaxed)
     }
 
     /// Like [`Self::is_ending`], and makes sure that the connection's task is woken when the pair stops.
-    pub fn watch_ending(&self, context: &Context<'_>) -> bool {
+    pub(crate) fn watch_ending(&self, context: &Context<'_>) -> bool {
         self.waker.register(context.waker());
         self.is_ending()
     }
@@ -135,7 +135,7 @@ impl WaitState {
 
     /// Marks the start or the end of an *idle* wait, which can be cancelled without losing a request or a
     /// reply.
-    pub fn set_idle(&self, is_idle: bool) {
+    pub(crate) fn set_idle(&self, is_idle: bool) {
         self.is_idle.store(is_idle, Ordering::Relaxed);
     }
 
@@ -145,7 +145,7 @@ impl WaitState {
 
     /// Runs the connection's work in its own task. Returns `None` as soon as the pair has stopped and the
     /// work is in an idle wait.
-    pub fn unless_idle_at_end<F: Future>(
+    pub(crate) fn unless_idle_at_end<F: Future>(
         &self,
         mut work: Pin<&mut F>,
     ) -> impl Future<Output = Option<F::Output>> {
@@ -197,7 +197,7 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
-    pub fn new(limits: Limits, memory: Arc<Memory>, traffic: Arc<Traffic>) -> Timeouts {
+    pub(crate) fn new(limits: Limits, memory: Arc<Memory>, traffic: Arc<Traffic>) -> Timeouts {
         Timeouts {
             limits: Mutex::new(limits),
             memory,
@@ -209,24 +209,24 @@ impl Timeouts {
     }
 
     /// Changes the timeouts for all connections, starting with the next tick.
-    pub fn set_limits(&self, limits: Limits) {
+    pub(crate) fn set_limits(&self, limits: Limits) {
         *self.limits.lock() = limits;
     }
 
     /// Returns `client_idle_timeout_ms`.
-    pub fn idle(&self) -> Duration {
+    pub(crate) fn idle(&self) -> Duration {
         self.limits.lock().idle
     }
 
     /// Returns `client_stall_timeout_ms`: how long a client may take to finish sending a request or to read
     /// its replies.
-    pub fn stall(&self) -> Duration {
+    pub(crate) fn stall(&self) -> Duration {
         self.limits.lock().stall
     }
 
     /// Records the start of a wait. If the connection was already waiting for the same event, its timer keeps
     /// running.
-    pub fn note(&self, wait_state: &WaitState, waiting: WaitReason) {
+    pub(crate) fn note(&self, wait_state: &WaitState, waiting: WaitReason) {
         if wait_state.get().0 != waiting as u8 {
             let since = u64::from(self.ticks.load(Ordering::Relaxed));
             wait_state.waiting.store((waiting as u64) << 32 | since, Ordering::Relaxed);
@@ -234,7 +234,7 @@ impl Timeouts {
     }
 
     /// Records that a connection's TLS handshake has begun or finished.
-    pub fn note_handshake_step(&self, wait_state: &WaitState) {
+    pub(crate) fn note_handshake_step(&self, wait_state: &WaitState) {
         if wait_state.is_slow_login(self.ticks.load(Ordering::Relaxed)) {
             self.backlog.lock().has_advanced = true;
         }
@@ -242,14 +242,14 @@ impl Timeouts {
 
     /// Registers a connection, whose `task` is aborted when a timeout expires. The registration ends when the
     /// connection drops `wait_state`.
-    pub fn watch(&self, wait_state: Arc<WaitState>, task: AbortHandle) {
+    pub(crate) fn watch(&self, wait_state: Arc<WaitState>, task: AbortHandle) {
         self.connections.lock().push((wait_state, task));
     }
 
     /// Tells the connections of the stopped pair with this flag to end if they are idle. With
     /// `closes_slow_clients`, it also closes the others if they have waited for their client for a whole
     /// tick. A connection that is executing a command stays open.
-    pub fn end_waiting(&self, is_ending: &Arc<AtomicBool>, closes_slow_clients: bool) {
+    pub(crate) fn end_waiting(&self, is_ending: &Arc<AtomicBool>, closes_slow_clients: bool) {
         let (now, connections) = (self.ticks.load(Ordering::Relaxed), self.connections.lock());
         let of_pair = connections.iter().filter(|(state, _)| Arc::ptr_eq(&state.is_ending, is_ending));
         for (wait_state, task) in of_pair {
@@ -264,7 +264,7 @@ impl Timeouts {
         }
     }
 
-    pub async fn run(self: Arc<Timeouts>) {
+    pub(crate) async fn run(self: Arc<Timeouts>) {
         let mut interval = tokio::time::interval(POLL_INTERVAL);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

@@ -54,7 +54,7 @@ impl Copies {
 }
 
 impl TrackedKeys {
-    pub fn note(&self, key: &Key, sink: &Arc<dyn InvalidationSink>) {
+    pub(crate) fn note(&self, key: &Key, sink: &Arc<dyn InvalidationSink>) {
         let (copies, id) = (&mut *self.0.lock(), (key.fingerprint(), Arc::as_ptr(sink).addr()));
         // Make room by invalidating the keys that follow the new one in fingerprint order. Fingerprints are
         // evenly distributed, so this amounts to random eviction.
@@ -70,7 +70,7 @@ impl TrackedKeys {
     }
 
     /// Invalidates a key for one client, if that client tracks it.
-    pub fn invalidate_for(&self, key: &Key, sink: &Arc<dyn InvalidationSink>) {
+    pub(crate) fn invalidate_for(&self, key: &Key, sink: &Arc<dyn InvalidationSink>) {
         let mut copies = self.0.lock();
         if let Some((key, _)) = copies.all.remove(&(key.fingerprint(), Arc::as_ptr(sink).addr())) {
             copies.bytes -= ENTRY_BYTES + key.len();
@@ -78,12 +78,12 @@ impl TrackedKeys {
         }
     }
 
-    pub fn invalidate_keys(&self, fingerprints: &[u64]) {
+    pub(crate) fn invalidate_keys(&self, fingerprints: &[u64]) {
         let mut copies = self.0.lock();
         fingerprints.iter().for_each(|fingerprint| copies.invalidate_key(*fingerprint));
     }
 
-    pub fn invalidate_all(&self) {
+    pub(crate) fn invalidate_all(&self) {
         // Keep the lock, so that a key that `invalidate_for` misses already has its invalidation queued.
         let mut copies = self.0.lock();
         let all = std::mem::take(&mut *copies).all.into_iter();
@@ -92,7 +92,7 @@ impl TrackedKeys {
     }
 
     /// Invalidates all keys every [`INVALIDATE_ALL_INTERVAL`]. Never returns.
-    pub async fn invalidate_periodically(&self) {
+    pub(crate) async fn invalidate_periodically(&self) {
         loop {
             worker::sleep(INVALIDATE_ALL_INTERVAL).await;
             self.invalidate_all();

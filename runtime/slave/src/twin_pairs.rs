@@ -42,7 +42,7 @@ fn database_number(namespace: &Namespace) -> Option<u32> {
 }
 
 impl TwinPairs {
-    pub fn new(router: &Router, pair: &Pair, all: &[Pair]) -> TwinPairs {
+    pub(crate) fn new(router: &Router, pair: &Pair, all: &[Pair]) -> TwinPairs {
         let state = State { own: pair.clone(), all: all.to_vec(), generation: router.names_generation() };
         TwinPairs {
             credentials: Credentials::new(pair, databases(router, &pair.namespace, pair, all)),
@@ -52,14 +52,14 @@ impl TwinPairs {
         }
     }
 
-    pub fn reload(&self, pair: &Pair, all: &[Pair]) {
+    pub(crate) fn reload(&self, pair: &Pair, all: &[Pair]) {
         let mut state = self.state.lock();
         (state.own, state.all) = (pair.clone(), all.to_vec());
         self.replace_credentials(&mut state);
     }
 
     /// Applies the twins that the router knows by now.
-    pub fn update(&self) {
+    pub(crate) fn update(&self) {
         let mut state = self.state.lock();
         if state.generation != self.router.names_generation() {
             self.replace_credentials(&mut state);
@@ -72,15 +72,15 @@ impl TwinPairs {
         self.credentials.replace(&state.own, databases);
     }
 
-    pub async fn ask_about_all(&self) -> Result<(), RouteError> {
+    pub(crate) async fn ask_about_all(&self) -> Result<(), RouteError> {
         self.ask(self.candidates(|_| true)).await
     }
 
-    pub async fn ask_about_database(&self, number: u32) -> Result<(), RouteError> {
+    pub(crate) async fn ask_about_database(&self, number: u32) -> Result<(), RouteError> {
         self.ask(self.candidates(|pair| database_number(&pair.namespace) == Some(number))).await
     }
 
-    pub async fn ask_about_password(&self, password: &[u8]) -> Result<(), RouteError> {
+    pub(crate) async fn ask_about_password(&self, password: &[u8]) -> Result<(), RouteError> {
         let is_right = |hash: PasswordHash| hash.is_of(password);
         self.ask(self.candidates(|pair| pair.passwords().any(is_right))).await
     }
@@ -100,7 +100,7 @@ impl TwinPairs {
 
     /// Learns which of the names belong to this pair's twin. Only the hidden twin reveals the link, so this
     /// asks about both sides.
-    pub async fn ask(&self, names: Vec<Namespace>) -> Result<(), RouteError> {
+    pub(crate) async fn ask(&self, names: Vec<Namespace>) -> Result<(), RouteError> {
         if !names.is_empty() {
             let mut queries = vec![self.router.serving_name(&self.opened_as)];
             for name in &names {

@@ -16,15 +16,15 @@ use tokio::task::JoinHandle;
 use crate::cli::Failure;
 
 /// This file exists in the slave's directory while it waits for its applications to disconnect.
-pub const DRAINING: &str = "run/draining";
-pub const REDIS_PORT: u16 = 6379;
+pub(crate) const DRAINING: &str = "run/draining";
+pub(crate) const REDIS_PORT: u16 = 6379;
 const MEMCACHED_PORT: u16 = 11_211;
 const CONFIG_MODE: u32 = 0o640;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A TCP port, or `off`.
 #[derive(Debug, Clone, Copy)]
-pub struct Port(pub Option<u16>);
+pub(crate) struct Port(pub Option<u16>);
 
 fn port(word: &str) -> Result<Port, String> {
     match word.trim().parse() {
@@ -38,7 +38,7 @@ fn port(word: &str) -> Result<Port, String> {
 //
 // Kubernetes sets variables such as `DKC_REDIS_PORT` for its services, so these end with `_LISTEN`.
 #[derive(Debug, clap::Args)]
-pub struct CommonArguments {
+pub(crate) struct CommonArguments {
     /// Port for the Redis protocol, or off (default: 6379)
     #[arg(long, value_name = "PORT", env = "DKC_REDIS_LISTEN", value_parser = port)]
     pub redis: Option<Port>,
@@ -52,7 +52,7 @@ pub struct CommonArguments {
 
 impl CommonArguments {
     /// Returns the pairs for the chosen ports, with the namespace for Redis and the one for memcached.
-    pub fn pairs(&self, ip: IpAddr, [redis, memcached]: [Namespace; 2]) -> Result<Vec<Pair>, Failure> {
+    pub(crate) fn pairs(&self, ip: IpAddr, [redis, memcached]: [Namespace; 2]) -> Result<Vec<Pair>, Failure> {
         let wanted = [
             (self.redis.unwrap_or(Port(Some(REDIS_PORT))), Protocol::Redis, redis),
             (self.memcached.unwrap_or(Port(Some(MEMCACHED_PORT))), Protocol::Memcache, memcached),
@@ -65,12 +65,12 @@ impl CommonArguments {
     }
 }
 
-pub fn invalid(message: impl std::fmt::Display) -> Failure {
+pub(crate) fn invalid(message: impl std::fmt::Display) -> Failure {
     Failure { message: message.to_string(), status: fatal::EXIT_CONFIG }
 }
 
 /// Returns a function for `map_err` that describes a failed write.
-pub fn unwritable(path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
+pub(crate) fn unwritable(path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
     let path = path.display().to_string();
     move |error| Failure {
         message: format!(
@@ -80,21 +80,25 @@ pub fn unwritable(path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
     }
 }
 
-pub fn write_config(directory: &Path, file: &NodeConfig) -> Result<(), Failure> {
+pub(crate) fn write_config(directory: &Path, file: &NodeConfig) -> Result<(), Failure> {
     let (path, text) =
         (directory.join(layout::CONFIG), format!("# Rewritten at every start.\n{}", file.to_yaml()));
     durable_file::replace(&path, text.as_bytes(), CONFIG_MODE).map_err(unwritable(&path))
 }
 
 /// Sends a request to the node in this directory. Returns `None` if it does not answer.
-pub fn send_request(directory: &Path, request: &ControlRequest, timeout: Duration) -> Option<ControlReply> {
+pub(crate) fn send_request(
+    directory: &Path,
+    request: &ControlRequest,
+    timeout: Duration,
+) -> Option<ControlReply> {
     let line = request.to_json().ok()?;
     let reply = dkc_node::control::ask(&directory.join(layout::CONTROL_SOCKET), &line, timeout).ok()?;
     ControlReply::from_json(&reply).ok()
 }
 
 /// Returns the status of a slave, and whether it has a ring map.
-pub fn slave_status(directory: &Path) -> Option<(SlaveStatus, bool)> {
+pub(crate) fn slave_status(directory: &Path) -> Option<(SlaveStatus, bool)> {
     let ControlReply::Status(status) = send_request(directory, &ControlRequest::STATUS, STATUS_TIMEOUT)?
     else {
         return None;
@@ -104,7 +108,7 @@ pub fn slave_status(directory: &Path) -> Option<(SlaveStatus, bool)> {
 }
 
 /// Implements `--check` for the slave in this directory.
-pub fn check(directory: &Path) -> Result<(), Failure> {
+pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
     let reason = match slave_status(directory) {
         None => format!("nothing is serving in {}", directory.display()),
         Some(_) if directory.join(DRAINING).exists() => "it is stopping".into(),
@@ -115,7 +119,7 @@ pub fn check(directory: &Path) -> Result<(), Failure> {
 }
 
 /// Runs a command as the whole program. With `--check`, it only checks the slave in `slave_dir`.
-pub fn main(
+pub(crate) fn main(
     common: &CommonArguments,
     slave_dir: &Path,
     command: impl FnOnce() -> Result<(), Failure>,
@@ -126,13 +130,13 @@ pub fn main(
 }
 
 /// A node that runs in this process.
-pub struct RunningNode {
+pub(crate) struct RunningNode {
     stop: watch::Sender<bool>,
     task: JoinHandle<Result<(), StartError>>,
 }
 
 impl RunningNode {
-    pub fn start(directory: &Path, config: NodeConfig) -> RunningNode {
+    pub(crate) fn start(directory: &Path, config: NodeConfig) -> RunningNode {
         let (stop, stopped) = watch::channel(false);
         RunningNode {
             stop,
@@ -141,7 +145,7 @@ impl RunningNode {
     }
 
     /// Waits for `work`. Fails if the node ends first.
-    pub async fn run_while_alive<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
+    pub(crate) async fn run_while_alive<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
         tokio::select! {
             done = work => Ok(done),
             ended = &mut self.task => Err(match ended {
@@ -151,7 +155,7 @@ impl RunningNode {
         }
     }
 
-    pub async fn stop(self) -> Result<(), Failure> {
+    pub(crate) async fn stop(self) -> Result<(), Failure> {
         self.stop.send_replace(true);
         let ended = self.task.await;
         Ok(ended.map_err(|error| Failure { message: error.to_string(), status: fatal::EXIT_BUG })??)

@@ -49,7 +49,7 @@ fn free_address(previous: Option<&NodeAddress>) -> Result<NodeAddress, Failure> 
 
 /// Returns the parameters with the `chosen` values, and with the limits of a new cluster. A directory of an
 /// earlier start gets those limits too, because `serve` keeps no parameters between starts.
-pub fn parameters(mut chosen: serde_yaml::Mapping) -> Result<Parameters, Failure> {
+pub(crate) fn parameters(mut chosen: serde_yaml::Mapping) -> Result<Parameters, Failure> {
     let bad = |error: serde_yaml::Error| invalid(format!("--parameter: {error}"));
     let overrides: BTreeMap<String, Setting> = serde_yaml::from_value(chosen.clone().into()).map_err(bad)?;
     for (name, value) in Parameters::initial_limits(&overrides) {
@@ -69,7 +69,7 @@ pub fn parameters(mut chosen: serde_yaml::Mapping) -> Result<Parameters, Failure
 
 /// Removes the newer settings from the file of a server that has started. The `serve` of the previous release
 /// takes the identity from this file, and would refuse them after a rollback.
-pub fn keep_readable_for_rollback(directory: &Path) -> Result<(), Failure> {
+pub(crate) fn keep_readable_for_rollback(directory: &Path) -> Result<(), Failure> {
     let present = dkc_node::config::read(directory)?;
     let readable = present.in_words_of(dkc_cluster::config::Vocabulary::PREVIOUS).map_err(invalid)?;
     let readable: NodeConfig = serde_yaml::from_value(readable).map_err(invalid)?;
@@ -77,7 +77,7 @@ pub fn keep_readable_for_rollback(directory: &Path) -> Result<(), Failure> {
 }
 
 /// Returns the server's configuration. It keeps the identity of an earlier start in this directory.
-pub fn server_config(directory: &Path, parameters: Parameters) -> Result<NodeConfig, Failure> {
+pub(crate) fn server_config(directory: &Path, parameters: Parameters) -> Result<NodeConfig, Failure> {
     // After an error of the disk, a new identity must not replace the earlier one.
     let may_exist = directory.join(layout::CONFIG).try_exists().unwrap_or(true);
     let earlier = may_exist.then(|| dkc_node::config::read(directory)).transpose()?;
@@ -113,13 +113,13 @@ pub fn server_config(directory: &Path, parameters: Parameters) -> Result<NodeCon
 }
 
 /// Returns the configuration of the server's slave.
-pub fn slave_config(server: &NodeConfig, pairs: Vec<Pair>) -> NodeConfig {
+pub(crate) fn slave_config(server: &NodeConfig, pairs: Vec<Pair>) -> NodeConfig {
     let node_uuid = NodeUuid(Uuid::from_u128(server.node_uuid.0.as_u128() ^ 1));
     NodeConfig { node_uuid, role: Role::Slave(SlaveRole { id: SlaveId(0), pairs }), ..server.clone() }
 }
 
 /// Writes the directories of the nodes, and leaves their data as it is.
-pub fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
+pub(crate) fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
     let no_certificate = |error| invalid(format!("cannot create a certificate: {error}"));
     let validity = Validity::days(clock::certificate_now_s(), CERTIFICATE_DAYS);
     let (mut authority, key) =

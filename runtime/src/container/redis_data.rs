@@ -23,7 +23,7 @@ const UNFINISHED_MODE: u32 = 0o600;
 const BATCH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The checked data of a Redis, which is yet to be loaded.
-pub struct RedisData {
+pub(crate) struct RedisData {
     path: PathBuf,
     unfinished: PathBuf,
     limits: ImportLimits,
@@ -35,7 +35,7 @@ pub struct RedisData {
 impl RedisData {
     /// Checks the file that Redis would load. Returns `None` if there is none, or if the store has been in
     /// use.
-    pub fn find(
+    pub(crate) fn find(
         file: impl FnOnce() -> Result<Option<PathBuf>, String>,
         (root, server_dir): (&Path, &Path),
         value_max_bytes: usize,
@@ -108,7 +108,7 @@ impl RedisData {
     }
 
     /// Stores all databases through the server in this directory.
-    pub fn load(self, server_dir: &Path, namespace: &Namespace) -> Result<(), Failure> {
+    pub(crate) fn load(self, server_dir: &Path, namespace: &Namespace) -> Result<(), Failure> {
         let unreadable = |error| self.unreadable(&error);
         for database in &self.databases {
             let namespace = namespace.database(*database).map_err(invalid)?;

@@ -13,7 +13,7 @@ use crate::cli::Failure;
 use crate::start::next_signal;
 
 #[derive(Default)]
-pub struct Signals {
+pub(crate) struct Signals {
     is_deferred: AtomicBool,
     received: Notify,
 }
@@ -21,7 +21,7 @@ pub struct Signals {
 impl Signals {
     /// Starts to listen. Until [`Signals::defer`] is called, a signal ends the process at once, so everything
     /// that is written before then must survive a crash.
-    pub fn listen() -> Result<Arc<Signals>, Failure> {
+    pub(crate) fn listen() -> Result<Arc<Signals>, Failure> {
         let failed =
             |error: std::io::Error| Failure::new(format!("cannot start the thread for signals: {error}"));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -52,12 +52,12 @@ impl Signals {
     }
 
     /// Passes the signals to [`Signals::next`] from now on. Call it before a node starts.
-    pub fn defer(&self) {
+    pub(crate) fn defer(&self) {
         self.is_deferred.store(true, Ordering::SeqCst);
     }
 
     /// Waits for a signal. Returns at once if a signal has arrived since the previous call.
-    pub async fn next(&self) {
+    pub(crate) async fn next(&self) {
         self.received.notified().await;
     }
 }

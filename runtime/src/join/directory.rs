@@ -28,7 +28,11 @@ const JOINING_SUFFIX: &str = ".joining";
 
 /// Enrols this machine and creates the slave's directory. Returns false, without reading the token, if the
 /// directory already contains a configuration.
-pub async fn join_directory(directory: &Path, token: &Path, wanted: &WantedPair) -> Result<bool, JoinError> {
+pub(crate) async fn join_directory(
+    directory: &Path,
+    token: &Path,
+    wanted: &WantedPair,
+) -> Result<bool, JoinError> {
     if directory.join(layout::CONFIG).exists() {
         return Ok(false);
     }

@@ -16,7 +16,7 @@ mod key;
 
 use std::path::{Path, PathBuf};
 
-pub use directory::join_directory;
+pub(crate) use directory::join_directory;
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::{
     BadConfig, NODE_CONFIG_VERSION, NodeConfig, Pair, Parameters, Protocol, Role, SlaveRole,

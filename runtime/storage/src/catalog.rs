@@ -25,20 +25,7 @@ use crate::row_prefix::SharedRows;
 /// each group, and `format_migration.rs` converts it.
 pub const FORMAT_VERSION: u32 = Capability::Basic.state_format();
 /// The format while tablets share rows after a split. The engine's layout is the same as in format 2.
-pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
-/// The format after the first write of [`Capability::Recache`]. The state is as in format 3, but the log has
-/// new commands.
-pub const FORMAT_WITH_RECACHE: u32 = Capability::Recache.state_format();
-/// The format after the first script, published message or stream.
-pub const FORMAT_WITH_SCRIPTS: u32 = Capability::Scripts.state_format();
-/// The format after the first write of [`Capability::Settings`].
-pub const FORMAT_WITH_SETTINGS: u32 = Capability::Settings.state_format();
-/// The format after a tablet first stored its collections as trees.
-pub const FORMAT_WITH_TREES: u32 = Capability::Trees.state_format();
-/// The format after a tablet first allowed paged strings.
-pub const FORMAT_WITH_PAGED_STRINGS: u32 = Capability::PagedStrings.state_format();
-/// The format after the first write of [`Capability::Standby`].
-pub const FORMAT_WITH_STANDBY: u32 = Capability::Standby.state_format();
+pub(crate) const FORMAT_WITH_SHARED_ROWS: u32 = 3;
 /// The most characters of an unknown format version that an error message shows.
 const FORMAT_SHOWN_MAX: usize = 20;
 const HEADER_PREFIX: &str = "dkcd state";
@@ -86,7 +73,7 @@ impl CatalogFile {
 
     /// Returns the lowest format that can represent this state, so that a rollback to an older release stays
     /// possible for as long as it can.
-    pub fn format_version(&self) -> u32 {
+    pub(crate) fn format_version(&self) -> u32 {
         let format_of = |entry: &CatalogEntry| match entry {
             CatalogEntry { commits: ROWS_LOST, .. } => STATE_FORMAT_SWAPS,
             CatalogEntry { rows: Some(_), .. } => FORMAT_WITH_SHARED_ROWS,
@@ -96,7 +83,7 @@ impl CatalogFile {
     }
 
     /// Returns the text of the file, which ends with a checksum.
-    pub fn render(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         let version = self.format_version();
         let mut text = format!("{HEADER_PREFIX} {version}\nincarnations {}\n", self.incarnations);
         for (group, entry) in &self.groups {
@@ -118,7 +105,7 @@ impl CatalogFile {
     }
 
     /// Parses a catalog of format 2 or later. `path` is only used in errors.
-    pub fn parse(text: &str, path: &Path) -> Result<CatalogFile, StorageError> {
+    pub(crate) fn parse(text: &str, path: &Path) -> Result<CatalogFile, StorageError> {
         match version_of(text, path)? {
             version
                 if version

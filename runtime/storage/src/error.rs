@@ -1,6 +1,6 @@
 //! Defines the errors of the state store. A row that cannot be read stops only its group
 //! ([`StorageError::Unreadable`]). After any other engine error no result of the engine can be trusted. The
-//! daemon then exits ([`StorageError::is_fatal`]), and the next start reads what is really on disk.
+//! daemon then exits with status 74, and the next start reads what is really on disk.
 
 use std::io;
 use std::path::PathBuf;
@@ -78,13 +78,6 @@ pub(crate) fn read_repeatedly<T>(
 }
 
 impl StorageError {
-    /// Returns whether the process must end with exit status 74, because the disk or the engine can no longer
-    /// be trusted. This includes a full disk, so a caller that can wait for space should check
-    /// [`StorageError::is_disk_full`] first.
-    pub fn is_fatal(&self) -> bool {
-        matches!(self, StorageError::Io { .. } | StorageError::Engine { .. } | StorageError::BadBytes(_))
-    }
-
     /// Returns whether the data on disk is corrupt, so that a retry cannot help. A disk that is full, missing
     /// or locked does not count as damaged.
     pub fn is_damage(&self) -> bool {

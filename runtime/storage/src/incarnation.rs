@@ -52,11 +52,11 @@ pub(crate) struct Loss {
 }
 
 impl Loss {
-    pub fn permanent(reason: &str) -> Loss {
+    pub(crate) fn permanent(reason: &str) -> Loss {
         Loss { reason: reason.into(), is_permanent: true, is_accepted: false }
     }
 
-    pub fn from_error(error: &StorageError) -> Loss {
+    pub(crate) fn from_error(error: &StorageError) -> Loss {
         Loss { is_permanent: !error.is_device_failure(), ..Loss::permanent(&error.describe_loss()) }
     }
 }
@@ -86,7 +86,7 @@ impl Incarnations {
     }
 
     /// Protects one part of incarnation `number` from removal by compaction.
-    pub fn keep_part(self: &Arc<Self>, number: u64, part: Part) -> Arc<Incarnation> {
+    pub(crate) fn keep_part(self: &Arc<Self>, number: u64, part: Part) -> Arc<Incarnation> {
         if !Mutant::LiveIncarnationsEnded.is_active() {
             self.inner.lock().kept.entry(number).or_default().push(part.clone());
         }
@@ -102,7 +102,7 @@ impl Incarnations {
 
     /// Returns `Some(true)` if all rows of an incarnation must be kept, and `Some(false)` if none must.
     /// Returns `None` if the caller must check each row with [`Incarnations::is_kept`].
-    pub fn keeps_all(&self, number: u64) -> Option<bool> {
+    pub(crate) fn keeps_all(&self, number: u64) -> Option<bool> {
         match self.inner.lock().kept.get(&number) {
             None => Some(false),
             Some(parts) => parts.contains(&Part::Whole).then_some(true),
@@ -129,20 +129,20 @@ impl Incarnations {
 
     /// Removes the protection of `held` although it is still in use. Only a mutant (a bug that the simulation
     /// injects on purpose) calls this.
-    pub fn let_go_of(&self, held: &Incarnation) {
+    pub(crate) fn let_go_of(&self, held: &Incarnation) {
         if let Some(parts) = self.inner.lock().kept.get_mut(&held.number) {
             parts.retain(|part| *part != held.part);
         }
     }
 
     /// Returns the incarnations that were released since the last call, as inclusive ranges.
-    pub fn take_ended(&self) -> Vec<(u64, u64)> {
+    pub(crate) fn take_ended(&self) -> Vec<(u64, u64)> {
         std::mem::take(&mut self.inner.lock().ended)
     }
 
     /// Releases all incarnations up to `last` that are not in use. Earlier processes may have left rows under
     /// them.
-    pub fn end_gaps(&self, last: u64) {
+    pub(crate) fn end_gaps(&self, last: u64) {
         let mut inner = self.inner.lock();
         let (mut gaps, mut from) = (Vec::new(), 0);
         for (&kept, _) in inner.kept.range(..=last) {

@@ -35,7 +35,7 @@ pub(super) const MANIFEST_ROOM_BYTES: u64 = 4 << 20;
 pub(super) const GENERATION_MAX_BYTES: u64 = 384 << 20;
 
 /// The frozen rows of all groups, each as of one commit.
-pub struct Generation {
+pub(crate) struct Generation {
     pub tablets: Vec<(TabletStore, Arc<FrozenMemtable>)>,
     /// The parts to write, in key order.
     parts: Vec<GenerationPart>,
@@ -53,7 +53,7 @@ enum GenerationPart {
 }
 
 /// The ingestion of a frozen generation, which [`IngestionJob::step`] advances.
-pub struct IngestionJob {
+pub(crate) struct IngestionJob {
     /// The ingestion lock, held until the last step has ended. Otherwise an abandoned ingestion could
     /// register late and put older rows over newer ones.
     _guard: IngestionGuard,
@@ -74,7 +74,7 @@ enum Stage {
 }
 
 /// The guard of the ingestion lock.
-pub type IngestionGuard = tokio::sync::OwnedMutexGuard<()>;
+pub(crate) type IngestionGuard = tokio::sync::OwnedMutexGuard<()>;
 
 pub(super) type BeforeIngestion = Box<dyn Fn(u64) + Send + Sync>;
 
@@ -147,7 +147,10 @@ impl Storage {
 
     /// Starts an ingestion. Freezes the growing generation, unless an earlier generation is still frozen.
     /// Returns `None` if there is nothing to ingest.
-    pub fn begin_ingesting(&self, guard: IngestionGuard) -> Result<Option<IngestionJob>, StorageError> {
+    pub(crate) fn begin_ingesting(
+        &self,
+        guard: IngestionGuard,
+    ) -> Result<Option<IngestionJob>, StorageError> {
         let generation = {
             let mut current = self.generation.lock();
             if current.is_none() {
@@ -199,7 +202,7 @@ impl Storage {
 impl IngestionJob {
     /// Runs one step and returns whether more remain. After an error the generation stays frozen and
     /// readable, and the next ingestion starts over.
-    pub fn step(&mut self) -> Result<bool, StorageError> {
+    pub(crate) fn step(&mut self) -> Result<bool, StorageError> {
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Rows { ingestion, part, after } => self.write_next_rows(ingestion, part, after)?,
             Stage::Name(ingestion) => {

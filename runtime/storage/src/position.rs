@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// The applied position and membership of a group. Both are opaque bytes from the Raft layer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Position {
+pub(crate) struct Position {
     /// The number of commits to the store so far. A number below the catalog's count means that data was
     /// lost.
     pub commits: u64,

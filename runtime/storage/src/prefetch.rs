@@ -50,7 +50,7 @@ pub(crate) struct Prefetcher {
 }
 
 impl Prefetcher {
-    pub fn new() -> Prefetcher {
+    pub(crate) fn new() -> Prefetcher {
         Prefetcher {
             read_threads: Arc::new(Semaphore::new(PREFETCH_THREADS)),
             write_threads: Arc::new(Semaphore::new(PREFETCH_THREADS)),

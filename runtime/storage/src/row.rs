@@ -8,13 +8,13 @@ use crate::incarnation::PREFIX_BYTES;
 
 /// The first byte of the store's own rows. [`dkc_tablet`] does not use this kind.
 pub const SYSTEM_KIND: u8 = 0xFF;
-pub const APPLIED_ROW: &[u8] = &[SYSTEM_KIND, b'a'];
-pub const MEMBERSHIP_ROW: &[u8] = &[SYSTEM_KIND, b'm'];
+pub(crate) const APPLIED_ROW: &[u8] = &[SYSTEM_KIND, b'a'];
+pub(crate) const MEMBERSHIP_ROW: &[u8] = &[SYSTEM_KIND, b'm'];
 /// The longest row key, which is the engine's key limit minus the incarnation prefix.
 pub const ROW_MAX_BYTES: usize = u16::MAX as usize - PREFIX_BYTES;
 
 /// Rejects rows that are empty, use the store's own kind, or exceed the limits at which the engine panics.
-pub fn check_row(row: &[u8], value: Option<&Bytes>) -> Result<(), StorageError> {
+pub(crate) fn check_row(row: &[u8], value: Option<&Bytes>) -> Result<(), StorageError> {
     match row.first() {
         None => Err(StorageError::BadRow("its key is empty")),
         Some(&SYSTEM_KIND) => Err(StorageError::BadRow("its kind byte 0xFF belongs to the storage")),
@@ -28,11 +28,11 @@ pub fn check_row(row: &[u8], value: Option<&Bytes>) -> Result<(), StorageError> 
 
 /// Encodes the value of the applied row: the number of commits (8 bytes, little endian), then the caller's
 /// position.
-pub fn encode_applied(commits: u64, applied: &[u8]) -> Bytes {
+pub(crate) fn encode_applied(commits: u64, applied: &[u8]) -> Bytes {
     Bytes::from([&commits.to_le_bytes(), applied].concat())
 }
 
-pub fn decode_applied(value: &[u8]) -> Option<(u64, Bytes)> {
+pub(crate) fn decode_applied(value: &[u8]) -> Option<(u64, Bytes)> {
     let (commits, applied) = value.split_first_chunk::<8>()?;
     Some((u64::from_le_bytes(*commits), Bytes::copy_from_slice(applied)))
 }

@@ -26,7 +26,7 @@ const READ_PAUSE: Duration = Duration::from_millis(5);
 /// The incarnations that hold a group's rows. Compaction keeps those rows until `forget` has been called and
 /// every clone of this value is dropped.
 #[derive(Clone)]
-pub struct RowLocation {
+pub(crate) struct RowLocation {
     own: Arc<Incarnation>,
     /// The incarnation with the rows of the group's slots. It is the same as `own` unless those rows are
     /// shared.
@@ -42,40 +42,40 @@ pub struct SharedRows {
 
 /// A range of row kinds, `from..to`, within one incarnation. A group's rows consist of three such ranges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KindRange {
+pub(crate) struct KindRange {
     pub incarnation: u64,
     pub from: u8,
     pub to: u8,
 }
 
 impl RowLocation {
-    pub fn unshared(own: Arc<Incarnation>) -> RowLocation {
+    pub(crate) fn unshared(own: Arc<Incarnation>) -> RowLocation {
         RowLocation { slots: own.clone(), own }
     }
 
-    pub fn shared(own: Arc<Incarnation>, slots: Arc<Incarnation>) -> RowLocation {
+    pub(crate) fn shared(own: Arc<Incarnation>, slots: Arc<Incarnation>) -> RowLocation {
         RowLocation { own, slots }
     }
 
     /// Returns the group's own incarnation number, which distinguishes this state from its earlier and later
     /// states.
-    pub fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.own.number()
     }
 
-    pub fn slots_number(&self) -> u64 {
+    pub(crate) fn slots_number(&self) -> u64 {
         self.slots.number()
     }
 
     /// Returns the group's slots and their incarnation, if it holds only a part of that incarnation.
-    pub fn shared_rows(&self) -> Option<SharedRows> {
+    pub(crate) fn shared_rows(&self) -> Option<SharedRows> {
         match self.slots.part() {
             Part::Slots(slots) => Some(SharedRows { incarnation: self.slots.number(), slots: slots.clone() }),
             Part::Whole | Part::Own => None,
         }
     }
 
-    pub fn key(&self, row: &[u8]) -> Vec<u8> {
+    pub(crate) fn key(&self, row: &[u8]) -> Vec<u8> {
         match row.first() {
             Some(&(SLOT_KINDS_START..SLOT_KINDS_END)) => self.slots.key(row),
             _ => self.own.key(row),
@@ -84,7 +84,7 @@ impl RowLocation {
 
     /// Fails if this state has lost rows. Its other rows must not be used either, because an absent row could
     /// not be told from a lost one.
-    pub fn check_readable(&self) -> Result<(), StorageError> {
+    pub(crate) fn check_readable(&self) -> Result<(), StorageError> {
         let loss = self.own.loss().filter(|loss| !loss.is_accepted);
         loss.map_or(Ok(()), |loss| Err(StorageError::Unreadable(loss.reason)))
     }
@@ -130,13 +130,13 @@ impl RowLocation {
         }
     }
 
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.own.forget();
         self.slots.forget();
     }
 
     /// Returns the rows that store `position`. They sort after all other rows of their incarnation.
-    pub fn position_rows(&self, position: &Position) -> Vec<IngestedRow> {
+    pub(crate) fn position_rows(&self, position: &Position) -> Vec<IngestedRow> {
         let Some(applied) = &position.applied else { return Vec::new() };
         let mut rows = vec![(self.key(APPLIED_ROW), Some(encode_applied(position.commits, applied)))];
         let membership = position.membership.clone();
@@ -146,7 +146,7 @@ impl RowLocation {
 
     /// Returns the group's three key ranges in row order: the first private rows, the rows of slots, and the
     /// remaining private rows. A private row belongs to no slot.
-    pub fn key_ranges(&self) -> [KindRange; 3] {
+    pub(crate) fn key_ranges(&self) -> [KindRange; 3] {
         let (own, slots) = (self.own.number(), self.slots.number());
         [
             KindRange { incarnation: own, from: 0, to: SLOT_KINDS_START },
@@ -190,7 +190,7 @@ impl RowLocation {
     }
 
     /// Visits the engine's entries for the rows `from..to`, in order, without the store's own rows.
-    pub fn scan(
+    pub(crate) fn scan(
         &self,
         engine: &dyn View,
         from: &[u8],
@@ -272,11 +272,11 @@ pub(crate) fn scan_repeatedly(
 
 impl KindRange {
     /// Returns whether a row of the group belongs to this range.
-    pub fn holds(&self, row: &[u8]) -> bool {
+    pub(crate) fn holds(&self, row: &[u8]) -> bool {
         row.first().is_some_and(|kind| (self.from..self.to).contains(kind))
     }
 
-    pub fn key(&self, row: &[u8]) -> Vec<u8> {
+    pub(crate) fn key(&self, row: &[u8]) -> Vec<u8> {
         [&incarnation::prefix(self.incarnation)[..], row].concat()
     }
 }

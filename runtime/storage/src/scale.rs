@@ -3,11 +3,11 @@
 
 /// The environment variable with which a test gives its child process another factor.
 #[cfg(test)]
-pub const FACTOR_VARIABLE: &str = "DKCD_TEST_SCALE";
+pub(crate) const FACTOR_VARIABLE: &str = "DKCD_TEST_SCALE";
 
 /// Returns a size that is given for a real server, in the scale of this process.
 #[cfg(test)]
-pub fn scaled(bytes: u64) -> u64 {
+pub(crate) fn scaled(bytes: u64) -> u64 {
     static FACTOR: std::sync::LazyLock<u64> = std::sync::LazyLock::new(|| {
         std::env::var(FACTOR_VARIABLE).map_or(16, |factor| factor.parse().unwrap())
     });
@@ -15,6 +15,6 @@ pub fn scaled(bytes: u64) -> u64 {
 }
 
 #[cfg(not(test))]
-pub fn scaled(bytes: u64) -> u64 {
+pub(crate) fn scaled(bytes: u64) -> u64 {
     bytes
 }

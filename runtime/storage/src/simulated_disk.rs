@@ -24,14 +24,18 @@ const COMPACTION_PERCENT: u64 = 30;
 
 type RowsImage = Arc<BTreeMap<Vec<u8>, Bytes>>;
 
-pub fn prepare(_: &Path, _: &StorageOptions, _: crate::MayLoseRows<'_>) -> Result<String, StorageError> {
+pub(crate) fn prepare(
+    _: &Path,
+    _: &StorageOptions,
+    _: crate::MayLoseRows<'_>,
+) -> Result<String, StorageError> {
     let process = Process::current().expect("a state store belongs to a process");
     let disk = world().disk(&process.host);
     let mut disk = disk.lock();
     Ok(disk.state.catalog.get_or_insert_with(|| CatalogFile::default().render()).clone())
 }
 
-pub fn open(
+pub(crate) fn open(
     _: &Path,
     _: &StorageOptions,
     incarnations: Arc<Incarnations>,

@@ -32,7 +32,7 @@ pub struct NewTablet {
 }
 
 /// A new tablet that has its incarnation, but is not durable yet.
-pub struct PendingTablet {
+pub(crate) struct PendingTablet {
     pub group: GroupId,
     pub location: RowLocation,
     pub rows: Changes,

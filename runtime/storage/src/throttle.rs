@@ -22,12 +22,12 @@ const DELAY_MIN: Duration = Duration::from_millis(2);
 const REPORTED_FOR: Duration = Duration::from_secs(10);
 
 /// Returns where `value` lies between `from` (0) and `to` (1).
-pub fn pressure_between(value: u64, from: u64, to: u64) -> f64 {
+pub(crate) fn pressure_between(value: u64, from: u64, to: u64) -> f64 {
     value.saturating_sub(from) as f64 / (to - from).max(1) as f64
 }
 
 /// Returns the time that writing `bytes` must take at least.
-pub fn delay_of(bytes: u64, pressure: f64) -> Duration {
+pub(crate) fn delay_of(bytes: u64, pressure: f64) -> Duration {
     let pressure = pressure.min(PRESSURE_MAX);
     let seconds = bytes as f64 * (pressure / (1.0 - pressure)).powi(2) / HALF_PRESSURE_BYTES_PER_S;
     Duration::from_secs_f64(seconds).min(DELAY_MAX)
@@ -35,7 +35,7 @@ pub fn delay_of(bytes: u64, pressure: f64) -> Duration {
 
 /// One rate limit for the writers of all groups.
 #[derive(Default)]
-pub struct Throttle {
+pub(crate) struct Throttle {
     times: Mutex<Times>,
     delayed_us: AtomicU64,
 }
@@ -49,7 +49,7 @@ struct Times {
 
 impl Throttle {
     /// Waits until `bytes`, which the caller has written, are within the rate that `pressure` allows.
-    pub async fn pay(&self, bytes: u64, pressure: f64) {
+    pub(crate) async fn pay(&self, bytes: u64, pressure: f64) {
         if pressure > 0.0
             && let Some(until) = self.charge(delay_of(bytes, pressure), Instant::now())
         {
@@ -70,11 +70,11 @@ impl Throttle {
         })
     }
 
-    pub fn total_delay(&self) -> Duration {
+    pub(crate) fn total_delay(&self) -> Duration {
         Duration::from_micros(self.delayed_us.load(Ordering::Relaxed))
     }
 
-    pub fn is_slowing(&self) -> bool {
+    pub(crate) fn is_slowing(&self) -> bool {
         self.times.lock().last_delay.is_some_and(|at| at.elapsed() < REPORTED_FOR)
     }
 }

@@ -32,7 +32,7 @@ use crate::view::{KeyRow, View};
 use crate::{Changes, Item, Outcome, Rows, Tablet};
 
 /// The state of a batch while it is applied. The files in `operations` add the Redis writes as methods.
-pub struct ApplyContext<'a, R: Rows> {
+pub(crate) struct ApplyContext<'a, R: Rows> {
     pub tablet: &'a mut Tablet,
     pub rows: &'a R,
     pub changes: Overlay,
@@ -46,30 +46,30 @@ pub struct ApplyContext<'a, R: Rows> {
 }
 
 impl<'a, R: Rows> ApplyContext<'a, R> {
-    pub fn new(tablet: &'a mut Tablet, rows: &'a R) -> Self {
+    pub(crate) fn new(tablet: &'a mut Tablet, rows: &'a R) -> Self {
         let (changes, meter) = (Overlay::default(), Meter::unenforced());
         ApplyContext { tablet, rows, changes, meter, answer_bytes: 0, expired_bytes: 0 }
     }
 
     /// Returns a number that grows whenever a row is written, or a version is allocated as for a message.
-    pub fn change_count(&self) -> u64 {
+    pub(crate) fn change_count(&self) -> u64 {
         self.changes.writes() + self.tablet.position()
     }
 
     /// Whether the items so far have used up the memory budget of the log entry.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.answer_bytes + self.changes.committed_bytes() >= ENTRY_FULL_BYTES
     }
 
     /// Whether large answers must be dropped to save memory. This happens only in a log entry without a
     /// budget, once its answers exceed `UNBUDGETED_ANSWERS_MAX_BYTES`.
-    pub fn drops_answers(&self) -> bool {
+    pub(crate) fn drops_answers(&self) -> bool {
         !self.tablet.has_budget() && self.answer_bytes > UNBUDGETED_ANSWERS_MAX_BYTES
     }
 
     /// Advances the replicated clock and the sessions' clock, and forgets idle sessions.
     /// Both stand still unless the cluster is a primary.
-    pub fn move_clock(&mut self, now_ms: u64) {
+    pub(crate) fn move_clock(&mut self, now_ms: u64) {
         if self.tablet.mode() != Mode::Primary {
             return;
         }
@@ -83,7 +83,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Executes the delayed flushes that are now due. Every existing record was written before this batch,
     /// and therefore before the time of such a flush.
-    pub fn begin_due_flushes(&mut self) {
+    pub(crate) fn begin_due_flushes(&mut self) {
         let Tablet { state, namespaces, sweep_from, recount, links, census, .. } = &mut *self.tablet;
         for (name, namespace) in namespaces {
             if namespace.flush_at_ms != 0
@@ -100,7 +100,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Records the batch's epoch and returns whether it is current. Once a batch with a newer epoch has been
     /// applied, older ones are refused (M5).
-    pub fn is_of_this_epoch(&mut self, epoch: u32) -> bool {
+    pub(crate) fn is_of_this_epoch(&mut self, epoch: u32) -> bool {
         let state = &mut self.tablet.state;
         state.epoch = state.epoch.max(epoch);
         state.epoch == epoch || Mutant::EpochUnchecked.is_active()
@@ -115,7 +115,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Decides whether to apply an item, based on its slot and its session. If the item belongs to this
     /// tablet, this also starts or refreshes its session.
-    pub fn admit(&mut self, item: &Item) -> Result<Verdict, R::Error> {
+    pub(crate) fn admit(&mut self, item: &Item) -> Result<Verdict, R::Error> {
         if !self.belongs_to_tablet(&item.write) {
             return Ok(Verdict::Answer(Outcome::NotHere));
         }
@@ -164,7 +164,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Whether the item must be left for a later entry, because of the memory budget, a locked key or the
     /// replies that its sender has yet to receive.
-    pub fn must_defer(&self, item: &Item) -> bool {
+    pub(crate) fn must_defer(&self, item: &Item) -> bool {
         self.is_full()
             || self.tablet.transactions.is_blocked_by_lock(&item.write)
             || (!self.tablet.replays(OldRule::SmallStoredReplies)
@@ -172,7 +172,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Stores the outcome of an applied item in its session.
-    pub fn keep_outcome(&mut self, item: &Item, outcome: &Outcome) {
+    pub(crate) fn keep_outcome(&mut self, item: &Item, outcome: &Outcome) {
         // A read in a pipeline loses nothing with its reply, and storing that would cost every replica a
         // copy.
         let is_read =
@@ -191,7 +191,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Applies one item if it is admitted, and stores the outcome in its session. The first write that needs
     /// a newer capability also records it in the rows.
-    pub fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
+    pub(crate) fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
         if let Verdict::Answer(outcome) = self.admit(item)? {
             return Ok(outcome);
         }
@@ -467,7 +467,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Flushes a namespace now, or schedules the flush if `after_ms` is not 0.
-    pub fn flush(&mut self, namespace: &Namespace, after_ms: u64) {
+    pub(crate) fn flush(&mut self, namespace: &Namespace, after_ms: u64) {
         let Tablet { state, namespaces, sweep_from, recount, census, .. } = &mut *self.tablet;
         if after_ms > 0 {
             // A namespace without records needs the deadline too, because the flush kills records written
@@ -484,7 +484,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Converts an expiry to an absolute time, using the replicated clock.
-    pub fn resolve(&self, expiry: Expiry) -> Option<u64> {
+    pub(crate) fn resolve(&self, expiry: Expiry) -> Option<u64> {
         match expiry {
             Expiry::Never => None,
             Expiry::At(ms) => Some(ms),
@@ -493,7 +493,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Returns a view of the rows that includes this batch's changes.
-    pub fn view(&self) -> View<'_, R> {
+    pub(crate) fn view(&self) -> View<'_, R> {
         View {
             tablet: self.tablet,
             rows: self.rows,
@@ -503,20 +503,20 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
     }
 
-    pub fn find_row(&self, key: &Key) -> Result<KeyRow, R::Error> {
+    pub(crate) fn find_row(&self, key: &Key) -> Result<KeyRow, R::Error> {
         self.view().find_row(key)
     }
 
     /// Writes a record, replacing any value or collection. If the new record has already expired, the key is
     /// removed instead.
-    pub fn put(&mut self, key_row: KeyRow, header: &RecordHeader, encoded: Bytes, value_bytes: usize) {
+    pub(crate) fn put(&mut self, key_row: KeyRow, header: &RecordHeader, encoded: Bytes, value_bytes: usize) {
         self.abandon_elements(&key_row);
         self.put_row(key_row, header, Content::Encoded(encoded), value_bytes as u64, None);
     }
 
     /// Writes the head of a collection or paged string. If the key held another one, its rows become garbage.
     /// If the new head has already expired, the key is removed instead.
-    pub fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: Head) {
+    pub(crate) fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: Head) {
         let is_other = |present: &Head| present.incarnation != head.incarnation;
         if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
             self.abandon_elements(&key_row);
@@ -536,7 +536,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Records in the rows that the tablet uses a capability and all earlier ones, unless it already does.
-    pub fn use_capability(&mut self, capability: Capability) {
+    pub(crate) fn use_capability(&mut self, capability: Capability) {
         let before = self.tablet.capability;
         if capability <= before.max(Capability::Recache) {
             return;
@@ -554,7 +554,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Records the data row at which the conversion to trees continues. `None` means that it is done.
-    pub fn set_conversion(&mut self, from: Option<Vec<u8>>) {
+    pub(crate) fn set_conversion(&mut self, from: Option<Vec<u8>>) {
         self.changes.extend([conversion_row(from.as_deref())]);
         self.tablet.convert_from = from;
     }
@@ -615,14 +615,14 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Removes a key. The other rows of a collection or paged string become garbage.
-    pub fn remove(&mut self, key_row: KeyRow) {
+    pub(crate) fn remove(&mut self, key_row: KeyRow) {
         self.abandon_elements(&key_row);
         self.remove_row(key_row);
     }
 
     /// Removes only the data row and its expiry row. The elements of a collection must already be gone or
     /// belong to another head.
-    pub fn remove_row(&mut self, key_row: KeyRow) {
+    pub(crate) fn remove_row(&mut self, key_row: KeyRow) {
         let Some(present) = &key_row.present else { return };
         self.tablet.removed_version = self.tablet.removed_version.max(present.record.version);
         if let Some(at_ms) = present.due_ms() {
@@ -639,7 +639,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
     }
 
-    pub fn add_garbage(&mut self, key_row: &KeyRow, head: &Head) {
+    pub(crate) fn add_garbage(&mut self, key_row: &KeyRow, head: &Head) {
         if head.is_single_row() {
             return;
         }
@@ -687,7 +687,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Adds the system and session rows, and returns all rows that the batch has changed.
-    pub fn finish(self) -> Changes {
+    pub(crate) fn finish(self) -> Changes {
         let mut changes = self.changes.into_changes();
         let Tablet { state, namespaces, sessions, recount, slots, .. } = self.tablet;
         sessions.write(&mut changes, slots);

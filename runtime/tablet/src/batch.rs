@@ -102,7 +102,8 @@ impl Batch {
     }
 
     /// Encodes the batch with a limit on the size of values, but without a budget or a new layout.
-    pub fn encode_with_limit(self, value_max_bytes: usize) -> Bytes {
+    #[cfg(test)]
+    pub(crate) fn encode_with_limit(self, value_max_bytes: usize) -> Bytes {
         self.encode_with_terms(EntryTerms { value_max_bytes, has_budget: false, starts: None })
     }
 
@@ -160,7 +161,7 @@ impl Batch {
     }
 
     /// Decodes a log entry and its limit on the size of values, if it has one.
-    pub fn decode_with_limit(bytes: &Bytes) -> Result<(Batch, Option<usize>), BadBytes> {
+    pub(crate) fn decode_with_limit(bytes: &Bytes) -> Result<(Batch, Option<usize>), BadBytes> {
         let (batch, terms) = Batch::decode_with_terms(bytes)?;
         Ok((batch, terms.map(|terms| terms.value_max_bytes)))
     }
@@ -230,7 +231,7 @@ fn decode_item(reader: &mut Reader<'_>) -> Result<Item, BadBytes> {
 }
 
 /// Appends an outcome to `out`.
-pub fn encode_outcome(outcome: &Outcome, out: &mut BytesMut) {
+pub(crate) fn encode_outcome(outcome: &Outcome, out: &mut BytesMut) {
     match outcome {
         Outcome::Unknown => out.put_u8(0),
         Outcome::Reply(reply) => {
@@ -244,7 +245,7 @@ pub fn encode_outcome(outcome: &Outcome, out: &mut BytesMut) {
 }
 
 /// Decodes the next outcome from the reader.
-pub fn decode_outcome(reader: &mut Reader<'_>) -> Result<Outcome, BadBytes> {
+pub(crate) fn decode_outcome(reader: &mut Reader<'_>) -> Result<Outcome, BadBytes> {
     decode_outcome_after(reader.u8()?, reader)
 }
 

@@ -26,13 +26,13 @@ pub(crate) const PART_MAX_BYTES: usize = ANSWER_MAX_BYTES * 3 / 4;
 /// command changes.
 pub const WORK_MAX_BYTES: usize = 256 * 1024 * 1024;
 /// Counted for each loaded element and each changed row, in addition to its length.
-pub const ROW_COST_BYTES: usize = 64;
+pub(crate) const ROW_COST_BYTES: usize = 64;
 /// Once a log entry has produced this many bytes of answers and changed rows, its remaining commands are not
 /// started.
-pub const ENTRY_FULL_BYTES: usize = 32 * 1024 * 1024;
+pub(crate) const ENTRY_FULL_BYTES: usize = 32 * 1024 * 1024;
 /// A log entry without a budget drops its large answers once all its answers exceed this size. That changes
 /// no row, and it lets a server replay an entry on which an earlier release ran out of memory.
-pub const UNBUDGETED_ANSWERS_MAX_BYTES: usize = 128 * 1024 * 1024;
+pub(crate) const UNBUDGETED_ANSWERS_MAX_BYTES: usize = 128 * 1024 * 1024;
 /// The data that an operation may load while the leader tries whether it has an effect.
 const TRIAL_MAX_BYTES: usize = 64 * 1024;
 
@@ -48,7 +48,7 @@ pub fn double_answer_max_bytes(value_max_bytes: usize) -> usize {
 }
 
 /// The memory budget of one command, and the bytes that its current operation has used.
-pub struct Meter {
+pub(crate) struct Meter {
     /// False for log entries without a budget, which are applied as earlier releases apply them, and for the
     /// effects of scripts, which the leader has already measured. Removing expired data has no budget either.
     pub is_enforced: bool,
@@ -64,7 +64,7 @@ pub struct Meter {
 
 impl Meter {
     /// Creates a meter that enforces the budget.
-    pub fn enforced(value_max_bytes: usize) -> Meter {
+    pub(crate) fn enforced(value_max_bytes: usize) -> Meter {
         Meter {
             is_enforced: true,
             answer_max_bytes: answer_max_bytes(value_max_bytes),
@@ -74,7 +74,7 @@ impl Meter {
 
     /// Creates a meter with a lower limit for both the answer and the loaded data. Its errors name the usual
     /// limits, so they must not reach a client.
-    pub fn limited_to(bytes_max: usize) -> Meter {
+    pub(crate) fn limited_to(bytes_max: usize) -> Meter {
         Meter {
             is_enforced: true,
             answer_max_bytes: bytes_max,
@@ -84,11 +84,11 @@ impl Meter {
     }
 
     /// Creates a meter that stops a command at its first change, or once it has loaded a little data.
-    pub fn for_trial() -> Meter {
+    pub(crate) fn for_trial() -> Meter {
         Meter { changed_max_bytes: 0, ..Meter::limited_to(TRIAL_MAX_BYTES) }
     }
 
-    pub fn unenforced() -> Meter {
+    pub(crate) fn unenforced() -> Meter {
         Meter {
             is_enforced: false,
             is_evaluation: false,
@@ -101,40 +101,40 @@ impl Meter {
     }
 
     /// Starts the next operation. The data that the last one loaded has been freed.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.loaded_bytes.set(0);
         self.answer_bytes.set(0);
     }
 
     /// Counts one element of this size that the operation keeps in memory.
-    pub fn count_loaded(&self, bytes: usize) {
+    pub(crate) fn count_loaded(&self, bytes: usize) {
         self.loaded_bytes.set(self.loaded_bytes.get().saturating_add(ROW_COST_BYTES + bytes));
     }
 
     /// Copies an element out of a scan, and counts it.
-    pub fn load(&self, element: &[u8]) -> Bytes {
+    pub(crate) fn load(&self, element: &[u8]) -> Bytes {
         self.count_loaded(element.len());
         Bytes::copy_from_slice(element)
     }
 
     /// Counts bytes that will be part of the answer, so that an operation ends as soon as it cannot succeed.
-    pub fn count_answer(&self, bytes: usize) {
+    pub(crate) fn count_answer(&self, bytes: usize) {
         self.answer_bytes.set(self.answer_bytes.get().saturating_add(bytes));
     }
 
     /// Counts bytes like `count_answer`, and fails if the budget is exceeded.
-    pub fn reserve_answer<E>(&self, bytes: usize) -> Result<(), EarlyExit<E>> {
+    pub(crate) fn reserve_answer<E>(&self, bytes: usize) -> Result<(), EarlyExit<E>> {
         self.count_answer(bytes);
         self.check()
     }
 
-    pub fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.is_enforced
             && (self.answer_bytes.get() > self.answer_max_bytes
                 || self.loaded_bytes.get() > self.loaded_max_bytes)
     }
 
-    pub fn check<E>(&self) -> Result<(), EarlyExit<E>> {
+    pub(crate) fn check<E>(&self) -> Result<(), EarlyExit<E>> {
         if !self.is_exceeded() {
             Ok(())
         } else if self.answer_bytes.get() > self.answer_max_bytes {
@@ -146,7 +146,7 @@ impl Meter {
 
     /// Turns the result of an operation into its answer. A value that is too large, like any failure of the
     /// operation, becomes an error reply. Only a failure of the storage stays an `Err`.
-    pub fn answer<E>(&self, ran: Result<Value, EarlyExit<E>>) -> Result<Value, E> {
+    pub(crate) fn answer<E>(&self, ran: Result<Value, EarlyExit<E>>) -> Result<Value, E> {
         match ran {
             Ok(value) if value.size_bytes() > self.answer_max_bytes => {
                 Ok(Value::Fault(Fault::AnswerTooLarge))
@@ -160,7 +160,7 @@ impl Meter {
 }
 
 /// The error for a command that exceeds `WORK_MAX_BYTES`.
-pub fn work_limit_error() -> String {
+pub(crate) fn work_limit_error() -> String {
     format!(
         "ERR the command would load or change more than {} MiB and has changed nothing; \
          work on a smaller part of the data",

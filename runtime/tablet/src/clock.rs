@@ -40,7 +40,8 @@ mod tests {
     use dkc_kv::{Expiry, Key, Read, Reply, StoreMode, Write};
 
     use super::*;
-    use crate::{Batch, EXPIRE_PER_BATCH_MAX, Item};
+    use crate::removal::EXPIRE_PER_BATCH_MAX;
+    use crate::{Batch, Item};
 
     const NOW: u64 = 1_800_000_000_000;
     const HOUR: u64 = 3_600_000;

@@ -16,7 +16,7 @@ const ENTRY_BYTES: usize = 64;
 
 /// The cache of one tablet. Clones share their content.
 #[derive(Debug, Default, Clone)]
-pub struct Cursors(Arc<Mutex<Known>>);
+pub(crate) struct Cursors(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
@@ -52,14 +52,14 @@ impl Generations {
 }
 
 impl Cursors {
-    pub fn element(&self, cursor: u64) -> Option<Bytes> {
+    pub(crate) fn element(&self, cursor: u64) -> Option<Bytes> {
         let known = &mut *self.0.lock();
         let element = known.unused.remove(cursor).or_else(|| known.used.remove(cursor))?;
         known.used.insert(cursor, element.clone());
         Some(element)
     }
 
-    pub fn note(&self, cursor: u64, element: Bytes) {
+    pub(crate) fn note(&self, cursor: u64, element: Bytes) {
         if element.len() <= GENERATION_BYTES {
             self.0.lock().unused.insert(cursor, element);
         }

@@ -10,10 +10,10 @@ use dkc_kv::codec::BadBytes;
 use crate::Rows;
 
 /// The rows of any store.
-pub type AnyRows<'a> = dyn Rows<Error = RowError> + 'a;
+pub(crate) type AnyRows<'a> = dyn Rows<Error = RowError> + 'a;
 
 /// The error of [`AnyRows`].
-pub enum RowError {
+pub(crate) enum RowError {
     /// A row has an unknown format.
     Format(BadBytes),
     /// The store has failed. [`with_any_rows`] returns the store's own error.
@@ -28,7 +28,7 @@ impl From<BadBytes> for RowError {
 
 /// Calls `work` with `rows` as [`AnyRows`]. If `work` fails, the [`RowError`] is converted to the store's own
 /// error type.
-pub fn with_any_rows<R: Rows, T>(
+pub(crate) fn with_any_rows<R: Rows, T>(
     rows: &R,
     work: impl FnOnce(&AnyRows<'_>) -> Result<T, RowError>,
 ) -> Result<T, R::Error> {

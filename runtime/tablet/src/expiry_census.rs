@@ -20,13 +20,13 @@ use crate::rows::{
 use crate::{Rows, Tablet};
 
 /// The most expiry rows that one read counts, which takes a few milliseconds.
-pub const COUNTED_PER_READ_MAX: usize = 10_000;
+pub(crate) const COUNTED_PER_READ_MAX: usize = 10_000;
 /// A key that sorts after all expiry rows.
 const END: &[u8] = &[KIND_EXPIRY + 1];
 
 /// The counts of one tablet. The lock lets a read continue the count.
 #[derive(Debug, Default)]
-pub struct ExpiryCensus(Mutex<Census>);
+pub(crate) struct ExpiryCensus(Mutex<Census>);
 
 #[derive(Debug, Default, Clone)]
 struct Census {
@@ -53,17 +53,17 @@ fn add(counts: &mut ExpiryCounts, at_ms: u64) {
 
 impl ExpiryCensus {
     /// Returns a copy for the leader's evaluation of a batch.
-    pub fn copy(&self) -> ExpiryCensus {
+    pub(crate) fn copy(&self) -> ExpiryCensus {
         ExpiryCensus(Mutex::new(self.0.lock().clone()))
     }
 
     /// Returns false if a read has continued the count since the copy was made.
-    pub fn has_counted_as_far_as(&self, copy: &ExpiryCensus) -> bool {
+    pub(crate) fn has_counted_as_far_as(&self, copy: &ExpiryCensus) -> bool {
         self.0.lock().next_row == copy.0.lock().next_row
     }
 
     /// Records that the expiry row `row`, with the time `at_ms`, was added.
-    pub fn note_added(&mut self, namespace: &str, row: &[u8], at_ms: u64) {
+    pub(crate) fn note_added(&mut self, namespace: &str, row: &[u8], at_ms: u64) {
         let census = self.0.get_mut();
         if *row < *census.next_row {
             census.change(namespace, |counts| add(counts, at_ms));
@@ -71,7 +71,7 @@ impl ExpiryCensus {
     }
 
     /// Records that the expiry row `row`, with the time `at_ms`, was removed.
-    pub fn note_removed(&mut self, namespace: &str, row: &[u8], at_ms: u64) {
+    pub(crate) fn note_removed(&mut self, namespace: &str, row: &[u8], at_ms: u64) {
         let census = self.0.get_mut();
         if *row < *census.next_row {
             census.change(namespace, |counts| {
@@ -82,7 +82,7 @@ impl ExpiryCensus {
     }
 
     /// Records that the mark in this data row, which expires at `at_ms`, was added (1) or removed (-1).
-    pub fn note_mark(&mut self, namespace: &str, data_row: &[u8], at_ms: u64, change: i64) {
+    pub(crate) fn note_mark(&mut self, namespace: &str, data_row: &[u8], at_ms: u64, change: i64) {
         let census = self.0.get_mut();
         if expiry_row(at_ms, data_row) < census.next_row {
             let marks = census.marks.entry(namespace.into()).or_default();
@@ -90,27 +90,27 @@ impl ExpiryCensus {
         }
     }
 
-    pub fn note_flush(&mut self, namespace: &Namespace) {
+    pub(crate) fn note_flush(&mut self, namespace: &Namespace) {
         self.0.get_mut().marks.remove(namespace.as_str());
     }
 
     /// Returns the number of marks that are counted so far.
-    pub fn marks(&self, namespace: &Namespace) -> u64 {
+    pub(crate) fn marks(&self, namespace: &Namespace) -> u64 {
         self.0.lock().marks.get(namespace.as_str()).copied().unwrap_or(0)
     }
 
     /// Records that an expired key was removed or overwritten.
-    pub fn note_expired(&mut self, namespace: &str) {
+    pub(crate) fn note_expired(&mut self, namespace: &str) {
         self.0.get_mut().change(namespace, |counts| counts.expired += 1);
     }
 
     /// Returns the namespace's counts so far, which [`Self::restore`] can put back after a rollback.
-    pub fn save(&self, namespace: &Namespace) -> (ExpiryCounts, u64) {
+    pub(crate) fn save(&self, namespace: &Namespace) -> (ExpiryCounts, u64) {
         let marks = self.marks(namespace);
         (self.0.lock().namespaces.get(namespace.as_str()).copied().unwrap_or_default(), marks)
     }
 
-    pub fn restore(&mut self, namespace: &Namespace, (saved, marks): (ExpiryCounts, u64)) {
+    pub(crate) fn restore(&mut self, namespace: &Namespace, (saved, marks): (ExpiryCounts, u64)) {
         self.0.get_mut().marks.insert(namespace.as_str().into(), marks);
         if let Some(counts) = self.0.get_mut().namespaces.get_mut(namespace.as_str()) {
             *counts = saved;
@@ -118,7 +118,7 @@ impl ExpiryCensus {
     }
 
     /// Forgets the expiring keys, because a split has given some of them to another tablet.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         let census = self.0.get_mut();
         census.next_row.clear();
         census.marks.clear();
@@ -128,7 +128,7 @@ impl ExpiryCensus {
     }
 
     /// Continues the count, and returns the namespace's counts.
-    pub fn read<R: Rows>(
+    pub(crate) fn read<R: Rows>(
         &self,
         tablet: &Tablet,
         rows: &R,

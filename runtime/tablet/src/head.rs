@@ -37,50 +37,50 @@ use crate::tree::Tree;
 
 /// A mark is the first byte of the key of a collection's entry, and tells what kind of entry it is. The
 /// modules of the types describe the names and values that follow.
-pub mod marks {
+pub(crate) mod marks {
     /// Not an entry, but the row of a page.
-    pub const PAGE: u8 = 0;
+    pub(crate) const PAGE: u8 = 0;
     /// An element of a list, a field, a member or an entry of a stream. No mark sorts before it.
-    pub const ELEMENT: u8 = b'e';
+    pub(crate) const ELEMENT: u8 = b'e';
     /// The index of a sorted set by score.
-    pub const BY_SCORE: u8 = b's';
+    pub(crate) const BY_SCORE: u8 = b's';
     /// The order in which the fields of a small hash were added.
-    pub const FIELD_ORDER: u8 = b'o';
+    pub(crate) const FIELD_ORDER: u8 = b'o';
     /// The time at which a field expires.
-    pub const FIELD_TIME: u8 = b't';
+    pub(crate) const FIELD_TIME: u8 = b't';
     /// The index of expiring fields by time.
-    pub const BY_TIME: u8 = b'x';
+    pub(crate) const BY_TIME: u8 = b'x';
     /// The ids and counters of a stream as a whole, such as its last id.
-    pub const STATE: u8 = b'f';
+    pub(crate) const STATE: u8 = b'f';
     /// A consumer group.
-    pub const GROUP: u8 = b'g';
+    pub(crate) const GROUP: u8 = b'g';
     /// A consumer of a group.
-    pub const CONSUMER: u8 = b'h';
+    pub(crate) const CONSUMER: u8 = b'h';
     /// The index of a stream's pending entries by consumer. Only streams that are stored as trees have it.
-    pub const BY_CONSUMER: u8 = b'i';
+    pub(crate) const BY_CONSUMER: u8 = b'i';
     /// A stream entry that was delivered to a consumer and not yet acknowledged.
-    pub const PENDING: u8 = b'p';
+    pub(crate) const PENDING: u8 = b'p';
     /// The ids of a stream in reverse order. Trees do not have it.
-    pub const REVERSED: u8 = b'r';
+    pub(crate) const REVERSED: u8 = b'r';
 
     /// Whether entries with this mark are counted in `Contents::auxiliary_bytes`. The others are elements,
     /// which `Head::bytes` counts, or are small and occur once in a collection.
-    pub fn is_auxiliary(mark: u8) -> bool {
+    pub(crate) fn is_auxiliary(mark: u8) -> bool {
         !matches!(mark, ELEMENT | FIELD_ORDER | STATE)
     }
 }
 
 /// The length of the prefix that all rows of a collection share: kind, slot and incarnation.
-pub const PREFIX_BYTES: usize = 1 + 2 + 8;
+pub(crate) const PREFIX_BYTES: usize = 1 + 2 + 8;
 
 /// The position of a new list's first element. It is in the middle of the range, so that the list can grow at
 /// both ends.
-pub const LIST_MIDDLE: u64 = 1 << 63;
+pub(crate) const LIST_MIDDLE: u64 = 1 << 63;
 /// The value of `Head::first` in a hash without expiring fields.
-pub const NO_FIELD_EXPIRES: u64 = LIST_MIDDLE;
+pub(crate) const NO_FIELD_EXPIRES: u64 = LIST_MIDDLE;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CollectionKind {
+pub(crate) enum CollectionKind {
     List = 1,
     Hash = 2,
     Set = 3,
@@ -91,7 +91,7 @@ pub enum CollectionKind {
 }
 
 impl CollectionKind {
-    pub fn of(kind: Kind) -> CollectionKind {
+    pub(crate) fn of(kind: Kind) -> CollectionKind {
         match kind {
             Kind::List => CollectionKind::List,
             Kind::Hash => CollectionKind::Hash,
@@ -102,7 +102,7 @@ impl CollectionKind {
     }
 
     /// Returns the matching [`Kind`], or `None` for a paged string.
-    pub fn model_kind(self) -> Option<Kind> {
+    pub(crate) fn model_kind(self) -> Option<Kind> {
         match self {
             CollectionKind::List => Some(Kind::List),
             CollectionKind::Hash => Some(Kind::Hash),
@@ -113,7 +113,7 @@ impl CollectionKind {
         }
     }
 
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             CollectionKind::List => "list",
             CollectionKind::Hash => "hash",
@@ -127,7 +127,7 @@ impl CollectionKind {
 
 /// The metadata of a collection or paged string, stored in the key's data row in place of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Head {
+pub(crate) struct Head {
     pub kind: CollectionKind,
     pub incarnation: u64,
     pub elements: u64,
@@ -141,7 +141,7 @@ pub struct Head {
 
 /// The part of a head that describes the tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Contents {
+pub(crate) struct Contents {
     pub tree: Tree,
     /// The size of indexes, expiry times, consumers and pending entries. It counts against quotas.
     pub auxiliary_bytes: u64,
@@ -152,52 +152,52 @@ pub struct Contents {
 
 /// Returns the time of a data row's expiry row: the earliest time at which the key or one of its fields may
 /// expire.
-pub fn due_ms(value: &[u8]) -> Result<Option<u64>, BadBytes> {
+pub(crate) fn due_ms(value: &[u8]) -> Result<Option<u64>, BadBytes> {
     let (_, expires_at_ms, _) = peek_record(value)?;
     let head = Head::peek(value)?;
     Ok(expires_at_ms.into_iter().chain(head.and_then(|head| head.fields_due_ms())).min())
 }
 
 impl Head {
-    pub fn fields_due_ms(&self) -> Option<u64> {
+    pub(crate) fn fields_due_ms(&self) -> Option<u64> {
         (self.kind == CollectionKind::Hash && self.first != NO_FIELD_EXPIRES).then_some(self.first)
     }
 
-    pub fn is_string(&self) -> bool {
+    pub(crate) fn is_string(&self) -> bool {
         self.kind == CollectionKind::PagedString
     }
 
     /// Whether some of the collection's entries still have rows of their own and must be moved into a tree.
-    pub fn has_entry_rows(&self) -> bool {
+    pub(crate) fn has_entry_rows(&self) -> bool {
         !self.is_string() && self.contents.as_ref().is_none_or(|contents| contents.rows_from.is_some())
     }
 
     /// Whether the collection has no row besides its head.
-    pub fn is_single_row(&self) -> bool {
+    pub(crate) fn is_single_row(&self) -> bool {
         !self.has_entry_rows() && self.contents.as_ref().is_some_and(|contents| contents.tree.root.is_leaf())
     }
 
     /// The size that counts against quotas.
-    pub fn counted_bytes(&self) -> u64 {
+    pub(crate) fn counted_bytes(&self) -> u64 {
         self.bytes + self.contents.as_ref().map_or(0, |contents| contents.auxiliary_bytes)
     }
 
     /// Updates the counts after an element was added, replaced or removed.
-    pub fn count(&mut self, name_bytes: usize, old: Option<&[u8]>, new: Option<&[u8]>) {
+    pub(crate) fn count(&mut self, name_bytes: usize, old: Option<&[u8]>, new: Option<&[u8]>) {
         let bytes = |value: Option<&[u8]>| value.map_or(0, |value| (name_bytes + value.len()) as u64);
         self.elements = self.elements + u64::from(new.is_some()) - u64::from(old.is_some());
         self.bytes = self.bytes + bytes(new) - bytes(old);
     }
 
     /// The size of the head's data row.
-    pub fn encoded_bytes(&self) -> usize {
+    pub(crate) fn encoded_bytes(&self) -> usize {
         let tree_bytes = self.contents.as_ref().map_or(0, |contents| {
             8 + 8 + 4 + contents.rows_from.as_ref().map_or(0, Bytes::len) + contents.tree.root.bytes().len()
         });
         RECORD_HEADER_BYTES + HEAD_BYTES + tree_bytes
     }
 
-    pub fn encode(&self, header: &RecordHeader) -> Bytes {
+    pub(crate) fn encode(&self, header: &RecordHeader) -> Bytes {
         let mut out = BytesMut::with_capacity(self.encoded_bytes());
         out.put_u8(if self.contents.is_some() { FORMAT_TREE_HEAD } else { FORMAT_HEAD });
         header.encode(&mut out);
@@ -218,7 +218,7 @@ impl Head {
     }
 
     /// Decodes the head in a data row's value. Returns `None` if the row holds a whole string.
-    pub fn of_row(value: &Bytes) -> Result<Option<Head>, BadBytes> {
+    pub(crate) fn of_row(value: &Bytes) -> Result<Option<Head>, BadBytes> {
         if !is_head(value) {
             return Ok(None);
         }
@@ -248,17 +248,17 @@ impl Head {
     }
 
     /// Like `of_row`, but for a value borrowed from a scan. A plain string is not copied.
-    pub fn peek(value: &[u8]) -> Result<Option<Head>, BadBytes> {
+    pub(crate) fn peek(value: &[u8]) -> Result<Option<Head>, BadBytes> {
         if is_head(value) { Head::of_row(&Bytes::copy_from_slice(value)) } else { Ok(None) }
     }
 }
 
 /// Returns the prefix that all element rows of a collection share.
-pub fn element_prefix(slot: SlotId, incarnation: u64) -> [u8; PREFIX_BYTES] {
+pub(crate) fn element_prefix(slot: SlotId, incarnation: u64) -> [u8; PREFIX_BYTES] {
     prefix(KIND_ELEMENT, slot, incarnation)
 }
 
-pub fn garbage_row(slot: SlotId, incarnation: u64) -> Vec<u8> {
+pub(crate) fn garbage_row(slot: SlotId, incarnation: u64) -> Vec<u8> {
     prefix(KIND_GARBAGE, slot, incarnation).to_vec()
 }
 
@@ -270,12 +270,12 @@ fn prefix(kind: u8, slot: SlotId, incarnation: u64) -> [u8; PREFIX_BYTES] {
 }
 
 /// Returns the slot of a data row.
-pub fn slot_of_row(row: &[u8]) -> SlotId {
+pub(crate) fn slot_of_row(row: &[u8]) -> SlotId {
     SlotId(row.get(1..).and_then(<[u8]>::first_chunk::<2>).map_or(0, |slot| u16::from_be_bytes(*slot)))
 }
 
 /// Encodes a score as eight bytes that sort in numeric order. -0 and 0 get the same bytes.
-pub fn encode_score(score: f64) -> [u8; 8] {
+pub(crate) fn encode_score(score: f64) -> [u8; 8] {
     let bits = (score + 0.0).to_bits();
     let flipped = if bits >> 63 == 1 { !bits } else { bits | 1 << 63 };
     flipped.to_be_bytes()

@@ -123,15 +123,16 @@ pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, h
 pub use operations::feed::{ListedValue, NamespaceRead, NamespaceReply};
 pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
-pub use removal::{EXPIRE_PER_BATCH_MAX, SWEEP_PER_BATCH_MAX};
+pub(crate) use removal::SWEEP_PER_BATCH_MAX;
 use rows::{
     CONVERSION_ROW, FEATURE_ROW, KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW, RECOUNT_ROW,
     STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
 };
+pub(crate) use sessions::KEPT_VALUE_MAX_BYTES;
 use sessions::Sessions;
 pub use sessions::{
-    KEEP_MIN_MS, KEPT_VALUE_MAX_BYTES, LARGE_REPLIES_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX,
-    is_reply_row, is_row_of_session,
+    KEEP_MIN_MS, LARGE_REPLIES_MAX_BYTES, REPLIES_PER_SESSION_MAX, SESSIONS_MAX, is_reply_row,
+    is_row_of_session,
 };
 pub use sizes::NamespaceSizes;
 pub use split::{ChildTablet, Split};
@@ -336,7 +337,7 @@ impl Tablet {
     }
 
     /// Whether new collections are stored as trees.
-    pub fn uses_trees(&self) -> bool {
+    pub(crate) fn uses_trees(&self) -> bool {
         !self.replays(OldRule::RowPerElement)
     }
 

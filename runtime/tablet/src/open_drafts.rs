@@ -22,7 +22,7 @@ const IDLE_MS: u64 = 1000;
 
 /// The changes that one attempt has made on top of the tablet's current rows.
 #[derive(Debug, Default)]
-pub struct Draft {
+pub(crate) struct Draft {
     /// The changes of the last call are pending, so that the call can be repeated.
     pub changes: Overlay,
     /// The number of the last call.
@@ -40,17 +40,17 @@ pub struct Draft {
 }
 
 impl Draft {
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.changes.committed_bytes() + self.changes.pending_bytes()
     }
 }
 
 #[derive(Debug, Default)]
-pub struct OpenDrafts(Mutex<BTreeMap<AttemptId, Draft>>);
+pub(crate) struct OpenDrafts(Mutex<BTreeMap<AttemptId, Draft>>);
 
 impl OpenDrafts {
     /// Takes the draft as it was before the call with this number. Returns `None` if that state is lost.
-    pub fn take(&self, id: AttemptId, number: u32) -> Option<Draft> {
+    pub(crate) fn take(&self, id: AttemptId, number: u32) -> Option<Draft> {
         let mut all = self.0.lock();
         let Some(last) = all.get(&id).map(|draft| draft.number) else {
             return (number == 0).then(Draft::default);
@@ -64,7 +64,7 @@ impl OpenDrafts {
         Some(Draft { number, ..draft })
     }
 
-    pub fn keep(&self, id: AttemptId, draft: Draft) {
+    pub(crate) fn keep(&self, id: AttemptId, draft: Draft) {
         let (mut all, now_ms) = (self.0.lock(), draft.used_ms);
         all.insert(id, draft);
         while all.len() > DRAFTS_MAX || all.values().map(Draft::bytes).sum::<usize>() > DRAFTS_MAX_BYTES {
@@ -77,12 +77,12 @@ impl OpenDrafts {
     }
 
     /// Drops the drafts of this attempt, and of the request's earlier attempts.
-    pub fn close(&mut self, id: AttemptId) {
+    pub(crate) fn close(&mut self, id: AttemptId) {
         self.0.get_mut().retain(|other, _| other.nonce != id.nonce || other.whole() > id.whole());
     }
 
     /// Drops the drafts that their coordinators have abandoned.
-    pub fn expire(&mut self, now_ms: u64) {
+    pub(crate) fn expire(&mut self, now_ms: u64) {
         let all = self.0.get_mut();
         if !all.is_empty() {
             all.retain(|_, draft| now_ms < draft.until_ms);

@@ -27,10 +27,10 @@ use parking_lot::Mutex;
 use crate::Changes;
 use crate::budget::ROW_COST_BYTES;
 use crate::page::{Page, PageEdit};
-pub use content::{Content, DecodedHead};
+pub(crate) use content::{Content, DecodedHead};
 
 #[derive(Debug, Default)]
-pub struct Overlay {
+pub(crate) struct Overlay {
     /// The changed rows, in the order of their first change. All other fields hold positions in it.
     rows: Vec<ChangedRow>,
     by_hash: HashTable<usize>,
@@ -66,18 +66,18 @@ struct RunningCommand {
 
 impl Overlay {
     /// Makes room for this many further rows.
-    pub fn reserve(&mut self, rows: usize) {
+    pub(crate) fn reserve(&mut self, rows: usize) {
         self.rows.reserve(rows);
         self.by_hash.reserve(rows, |at| self.rows[*at].hash);
     }
 
     /// Writes a row, or removes it with `None`.
-    pub fn insert(&mut self, row: Vec<u8>, value: Option<Bytes>) {
+    pub(crate) fn insert(&mut self, row: Vec<u8>, value: Option<Bytes>) {
         self.write(row, value.map_or(Content::Removed, Content::Encoded));
     }
 
     /// Applies an edit to `page`, and writes the result to the row.
-    pub fn edit_page(&mut self, row: &[u8], mut page: Page, edit: &PageEdit<'_>) {
+    pub(crate) fn edit_page(&mut self, row: &[u8], mut page: Page, edit: &PageEdit<'_>) {
         let hash = self.hasher.hash_one(row);
         let position = self.position(hash, row);
         if let Some(changed) = position.map(|at| &mut self.rows[at])
@@ -101,7 +101,7 @@ impl Overlay {
         self.write_at(row, hash, position, Content::Page(page));
     }
 
-    pub fn write(&mut self, row: impl AsRef<[u8]> + Into<Vec<u8>>, content: Content) {
+    pub(crate) fn write(&mut self, row: impl AsRef<[u8]> + Into<Vec<u8>>, content: Content) {
         let hash = self.hasher.hash_one(row.as_ref());
         let position = self.position(hash, row.as_ref());
         self.write_at(row, hash, position, content);
@@ -146,20 +146,20 @@ impl Overlay {
 
     /// Returns the row's new content, or `None` if the batch has not changed the row.
     #[inline]
-    pub fn get(&self, row: &[u8]) -> Option<&Content> {
+    pub(crate) fn get(&self, row: &[u8]) -> Option<&Content> {
         if self.rows.is_empty() {
             return None;
         }
         self.position(self.hasher.hash_one(row), row).map(|at| &self.rows[at].content)
     }
 
-    pub fn extend(&mut self, rows: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
+    pub(crate) fn extend(&mut self, rows: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
         rows.into_iter().for_each(|(row, value)| self.insert(row, value));
     }
 
     /// Writes many rows outside of a command. Each counts with its whole size, even if it replaces an earlier
     /// change, because earlier releases count so (R1).
-    pub fn append(&mut self, rows: Vec<(Vec<u8>, Option<Bytes>)>) {
+    pub(crate) fn append(&mut self, rows: Vec<(Vec<u8>, Option<Bytes>)>) {
         debug_assert!(self.command.is_none(), "the rows could not be rolled back");
         let sizes =
             rows.iter().map(|(row, value)| ROW_COST_BYTES + row.len() + value.as_ref().map_or(0, Bytes::len));
@@ -170,7 +170,7 @@ impl Overlay {
     }
 
     /// Returns the changed rows in key order, starting at `from`.
-    pub fn rows_from<'o>(&'o self, from: &[u8]) -> impl Iterator<Item = (&'o Vec<u8>, &'o Content)> {
+    pub(crate) fn rows_from<'o>(&'o self, from: &[u8]) -> impl Iterator<Item = (&'o Vec<u8>, &'o Content)> {
         let mut by_order = self.by_order.lock();
         for (at, changed) in self.rows.iter().enumerate().skip(by_order.len()) {
             by_order.insert(changed.row.clone(), at);
@@ -187,33 +187,33 @@ impl Overlay {
     }
 
     /// Counts every write of a row. A difference shows that an operation has written.
-    pub fn writes(&self) -> u64 {
+    pub(crate) fn writes(&self) -> u64 {
         self.writes
     }
 
     /// The size of the changes of all finished commands.
-    pub fn committed_bytes(&self) -> usize {
+    pub(crate) fn committed_bytes(&self) -> usize {
         self.command.map_or(self.bytes, |command| command.bytes_before)
     }
 
     /// The size of the changes of the running command.
-    pub fn pending_bytes(&self) -> usize {
+    pub(crate) fn pending_bytes(&self) -> usize {
         self.command.map_or(0, |command| command.bytes)
     }
 
     /// Starts a command that may be rolled back.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         debug_assert!(self.command.is_none(), "commands do not nest");
         let (rows_before, bytes_before, writes_before) = (self.rows.len(), self.bytes, self.writes);
         self.command = Some(RunningCommand { rows_before, bytes_before, writes_before, bytes: 0 });
     }
 
-    pub fn commit(&mut self) {
+    pub(crate) fn commit(&mut self) {
         self.command = None;
         self.replaced.clear();
     }
 
-    pub fn roll_back(&mut self) {
+    pub(crate) fn roll_back(&mut self) {
         let Some(RunningCommand { rows_before, bytes_before, .. }) = self.command.take() else { return };
         for (at, content) in self.replaced.drain(..) {
             self.rows[at].content = content;
@@ -228,7 +228,7 @@ impl Overlay {
     }
 
     /// Returns the changes of all finished commands.
-    pub fn into_changes(mut self) -> Changes {
+    pub(crate) fn into_changes(mut self) -> Changes {
         self.roll_back();
         let order = order::sorted_positions(&self.rows, |changed| &changed.row);
         let take = |at: usize| {

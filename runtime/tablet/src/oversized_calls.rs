@@ -25,7 +25,7 @@ const SCRIPT_CALLS_MAX: u64 = 1_000;
 
 /// The findings of one tablet, which it shares with its copies for evaluations.
 #[derive(Debug, Clone, Default)]
-pub struct OversizedCalls(Arc<Mutex<BTreeMap<(Namespace, SpreadLimit), OversizedCall>>>);
+pub(crate) struct OversizedCalls(Arc<Mutex<BTreeMap<(Namespace, SpreadLimit), OversizedCall>>>);
 
 fn would_span_slots<'k>(namespace: &Namespace, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
     namespace.tag_hash().is_some()
@@ -44,7 +44,7 @@ impl OversizedCalls {
     }
 
     /// Notes a script with these declared keys that has ended after so many calls.
-    pub fn note_script(&self, namespace: &Namespace, keys: &[Bytes], calls: u64) {
+    pub(crate) fn note_script(&self, namespace: &Namespace, keys: &[Bytes], calls: u64) {
         if calls > SCRIPT_CALLS_MAX && would_span_slots(namespace, keys.iter()) {
             self.note(namespace, SpreadLimit::ScriptCalls, (calls, SCRIPT_CALLS_MAX), &keys[0]);
         }

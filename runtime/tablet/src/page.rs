@@ -25,10 +25,10 @@ const SPARE_MAX_BYTES: usize = 64;
 const GROWTH_BYTES: usize = 512;
 
 /// A key and its value.
-pub type Item<'a> = (&'a [u8], &'a [u8]);
+pub(crate) type Item<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Debug, Clone)]
-pub struct Page {
+pub(crate) struct Page {
     buffer: Buffer,
     length: usize,
 }
@@ -55,7 +55,7 @@ impl Eq for Page {}
 
 /// A change to one page.
 #[derive(Debug, Clone)]
-pub enum PageEdit<'a> {
+pub(crate) enum PageEdit<'a> {
     /// Replaces a range of items.
     Splice(Range<usize>, &'a [Item<'a>]),
     /// Replaces an inner page's reference to one child.
@@ -66,7 +66,7 @@ pub enum PageEdit<'a> {
 
 /// A parent page's reference to one child page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Child {
+pub(crate) struct Child {
     pub number: u64,
     /// The number of entries in all leaves below it.
     pub entries: u64,
@@ -75,7 +75,7 @@ pub struct Child {
 }
 
 impl Child {
-    pub fn encode(self) -> [u8; CHILD_BYTES] {
+    pub(crate) fn encode(self) -> [u8; CHILD_BYTES] {
         let mut out = [0; CHILD_BYTES];
         out[..8].copy_from_slice(&self.number.to_be_bytes());
         out[8..16].copy_from_slice(&self.entries.to_be_bytes());
@@ -111,7 +111,7 @@ fn shift_ends(ends: &mut [u8], shift: usize) {
 
 /// Compares two keys eight bytes at a time. Most keys are so short that a call of `memcmp` takes longer.
 #[inline]
-pub fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
+pub(crate) fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
     let common = left.len().min(right.len());
     let ((left_words, left_rest), (right_words, right_rest)) =
         (left[..common].as_chunks::<8>(), right[..common].as_chunks::<8>());
@@ -126,7 +126,7 @@ pub fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
 }
 
 impl Page {
-    pub fn new(level: u8, items: &[Item<'_>]) -> Page {
+    pub(crate) fn new(level: u8, items: &[Item<'_>]) -> Page {
         if level == 0 && items.is_empty() {
             return Page { buffer: Buffer::Stored(Bytes::from_static(&[0; HEADER_BYTES])), length: 0 };
         }
@@ -138,7 +138,7 @@ impl Page {
     }
 
     /// Checks every offset, so that no other method can read outside the page.
-    pub fn decode(bytes: Bytes) -> Result<Page, BadBytes> {
+    pub(crate) fn decode(bytes: Bytes) -> Result<Page, BadBytes> {
         let bad = |rule| BadBytes { what: "page", at: 0, rule };
         if bytes.len() < HEADER_BYTES {
             return Err(bad("ends too early"));
@@ -162,7 +162,7 @@ impl Page {
     }
 
     #[inline]
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         match &self.buffer {
             Buffer::Stored(bytes) => bytes,
             Buffer::Edited(bytes) => bytes,
@@ -170,7 +170,7 @@ impl Page {
     }
 
     /// Returns the bytes without copying them. While they are in use, an edit copies the page.
-    pub fn shared_bytes(&self) -> Bytes {
+    pub(crate) fn shared_bytes(&self) -> Bytes {
         match &self.buffer {
             Buffer::Stored(bytes) => bytes.clone(),
             Buffer::Edited(_) => Bytes::from_owner(self.clone()),
@@ -178,7 +178,7 @@ impl Page {
     }
 
     /// Returns the value of the page's row.
-    pub fn into_bytes(self) -> Bytes {
+    pub(crate) fn into_bytes(self) -> Bytes {
         match self.buffer {
             Buffer::Stored(bytes) => bytes,
             Buffer::Edited(bytes) => {
@@ -192,16 +192,16 @@ impl Page {
     }
 
     /// The height above the leaves.
-    pub fn level(&self) -> u8 {
+    pub(crate) fn level(&self) -> u8 {
         self.bytes()[0]
     }
 
-    pub fn is_leaf(&self) -> bool {
+    pub(crate) fn is_leaf(&self) -> bool {
         self.level() == 0
     }
 
     /// The number of items.
-    pub fn length(&self) -> usize {
+    pub(crate) fn length(&self) -> usize {
         self.length
     }
 
@@ -216,7 +216,7 @@ impl Page {
     }
 
     #[inline]
-    pub fn item(&self, index: usize) -> Item<'_> {
+    pub(crate) fn item(&self, index: usize) -> Item<'_> {
         let (bytes, ends_at) = (self.bytes(), HEADER_BYTES + index * ENDS_BYTES);
         let (data, key_end) = (&bytes[self.data_at()..], u32_at(bytes, ends_at));
         (&data[self.start(index)..key_end], &data[key_end..u32_at(bytes, ends_at + 4)])
@@ -224,7 +224,7 @@ impl Page {
 
     /// Returns a function that finds the key of an item, for a search that needs no values.
     #[inline(always)]
-    pub fn keys<'p>(&'p self) -> impl Fn(usize) -> &'p [u8] + Copy {
+    pub(crate) fn keys<'p>(&'p self) -> impl Fn(usize) -> &'p [u8] + Copy {
         let (header_and_ends, data) = self.bytes().split_at(self.data_at());
         // A key starts where the previous value ends. For item 0, that place has the header's last bytes.
         let bounds = header_and_ends[HEADER_BYTES - 4..].as_chunks::<ENDS_BYTES>().0;
@@ -235,12 +235,12 @@ impl Page {
         }
     }
 
-    pub fn items(&self, range: Range<usize>) -> impl Iterator<Item = Item<'_>> {
+    pub(crate) fn items(&self, range: Range<usize>) -> impl Iterator<Item = Item<'_>> {
         range.map(|index| self.item(index))
     }
 
     /// Returns an item's value. A small value is copied, so that it does not keep its page in memory.
-    pub fn value(&self, index: usize) -> Bytes {
+    pub(crate) fn value(&self, index: usize) -> Bytes {
         let (_, value) = self.item(index);
         if value.len() > self.bytes().len() / 2 {
             self.shared_bytes().slice_ref(value)
@@ -249,25 +249,25 @@ impl Page {
         }
     }
 
-    pub fn child(&self, index: usize) -> Child {
+    pub(crate) fn child(&self, index: usize) -> Child {
         let (_, value) = self.item(index);
         Child { number: u64_at(value, 0), entries: u64_at(value, 8), bytes: u32_at(value, 16) }
     }
 
     /// Returns the number of entries below each child of an inner page.
-    pub fn entries_of_children(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn entries_of_children(&self) -> impl Iterator<Item = u64> {
         let (ends, data) = self.bytes()[HEADER_BYTES..].split_at(self.length * ENDS_BYTES);
         ends.as_chunks::<ENDS_BYTES>().0.iter().map(move |ends| u64_at(data, u32_at(ends, 0) + 8))
     }
 
     /// The number of entries in or below the items before this index.
-    pub fn entries_before(&self, index: usize) -> u64 {
+    pub(crate) fn entries_before(&self, index: usize) -> u64 {
         if self.is_leaf() { index as u64 } else { self.entries_of_children().take(index).sum() }
     }
 
     /// Returns the first index, starting at `low`, whose key fails the test. The keys that pass must come
     /// first.
-    pub fn partition_point(&self, mut low: usize, passes: impl Fn(&[u8]) -> bool) -> usize {
+    pub(crate) fn partition_point(&self, mut low: usize, passes: impl Fn(&[u8]) -> bool) -> usize {
         let (mut high, key) = (self.length, self.keys());
         while low < high {
             let middle = low.midpoint(high);
@@ -277,14 +277,14 @@ impl Page {
     }
 
     /// Returns the number of items and the size that the page would have after an edit.
-    pub fn extent_after(&self, edit: &PageEdit<'_>) -> (usize, usize) {
+    pub(crate) fn extent_after(&self, edit: &PageEdit<'_>) -> (usize, usize) {
         let PageEdit::Splice(range, new) = edit else { return (self.length, self.bytes().len()) };
         let removed = range.len() * ENDS_BYTES + self.start(range.end) - self.start(range.start);
         let added = new.len() * ENDS_BYTES + items_bytes(new);
         (self.length - range.len() + new.len(), self.bytes().len() - removed + added)
     }
 
-    pub fn apply(&mut self, edit: &PageEdit<'_>) {
+    pub(crate) fn apply(&mut self, edit: &PageEdit<'_>) {
         match edit {
             PageEdit::Splice(range, new) => {
                 if self.splice_in_place(range.clone(), new).is_none() {
@@ -304,7 +304,7 @@ impl Page {
     }
 
     /// Returns whether both are clones of one page.
-    pub fn shares_bytes_with(&self, other: &Page) -> bool {
+    pub(crate) fn shares_bytes_with(&self, other: &Page) -> bool {
         std::ptr::eq(self.bytes(), other.bytes())
     }
 
@@ -360,7 +360,7 @@ impl Page {
     }
 
     /// Returns a copy in which `new` replaces a range of items.
-    pub fn splice(&self, range: Range<usize>, new: &[Item<'_>]) -> Page {
+    pub(crate) fn splice(&self, range: Range<usize>, new: &[Item<'_>]) -> Page {
         let (bytes, from, to) = (self.bytes(), self.start(range.start), self.start(range.end));
         let (data, length) = (&bytes[self.data_at()..], self.length - range.len() + new.len());
         let data_bytes = data.len() - (to - from) + items_bytes(new);
@@ -385,7 +385,7 @@ impl Page {
     }
 
     /// Returns the index that divides the bytes most evenly and leaves at least `least` items on each side.
-    pub fn middle(&self, least: usize) -> Option<usize> {
+    pub(crate) fn middle(&self, least: usize) -> Option<usize> {
         let half = (self.bytes().len() - HEADER_BYTES) / 2;
         let candidates = least..=self.length.checked_sub(least)?;
         candidates.min_by_key(|index| (self.start(*index) + index * ENDS_BYTES).abs_diff(half))

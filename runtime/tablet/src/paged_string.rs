@@ -25,16 +25,16 @@ use crate::migrate::OldRule;
 use crate::rows::{RecordHeader, encode_record};
 use crate::view::{KeyRow, View};
 
-pub const PAGE_BYTES: usize = 4096;
+pub(crate) const PAGE_BYTES: usize = 4096;
 /// An edited string up to this length stays in one row.
-pub const ROW_MAX_BYTES: usize = 32 * 1024;
+pub(crate) const ROW_MAX_BYTES: usize = 32 * 1024;
 /// From state format 13 on, a longer string is divided into pages when its expiry is renewed.
 const RENEWED_ROW_MAX_BYTES: usize = 256 * 1024;
 /// Up to this many pages are looked up one by one, which uses the row cache. More pages are scanned.
 const LOOK_UPS_MAX: usize = 16;
 
 /// The value of a string, or the location of its pages.
-pub enum Text {
+pub(crate) enum Text {
     Row(Bytes),
     Paged { pages: Pages, length: usize },
 }
@@ -47,7 +47,7 @@ impl Default for Text {
 
 impl Text {
     /// Returns the key's string, or `None` if the key is absent or holds a collection.
-    pub fn from_row(key_row: &KeyRow) -> Option<Text> {
+    pub(crate) fn from_row(key_row: &KeyRow) -> Option<Text> {
         let present = key_row.present()?;
         match &present.head {
             None => Some(Text::Row(present.record.value.clone())),
@@ -58,7 +58,7 @@ impl Text {
         }
     }
 
-    pub fn length(&self) -> usize {
+    pub(crate) fn length(&self) -> usize {
         match self {
             Text::Row(value) => value.len(),
             Text::Paged { length, .. } => *length,
@@ -67,7 +67,7 @@ impl Text {
 }
 
 /// Builds the keys of one string's page rows.
-pub struct Pages {
+pub(crate) struct Pages {
     prefix: Vec<u8>,
 }
 
@@ -114,7 +114,7 @@ fn stored_page(page: &[u8]) -> Option<Bytes> {
 
 impl<R: Rows> View<'_, R> {
     /// Like `find_row`, but the record of a paged string has its whole value.
-    pub fn find_with_value(&self, key: &Key) -> Result<KeyRow, R::Error> {
+    pub(crate) fn find_with_value(&self, key: &Key) -> Result<KeyRow, R::Error> {
         let mut key_row = self.find_row(key)?;
         let Some(head) = key_row.any_head().filter(|head| head.is_string()) else { return Ok(key_row) };
         let value = self.load_pages(&Pages::new(&key_row, head), 0..head.bytes as usize)?;
@@ -125,7 +125,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns the bytes in this range, cut off at the end of the string.
-    pub fn part(&self, text: &Text, range: Range<usize>) -> Result<Bytes, R::Error> {
+    pub(crate) fn part(&self, text: &Text, range: Range<usize>) -> Result<Bytes, R::Error> {
         let range = range.start.min(text.length())..range.end.min(text.length());
         match text {
             Text::Row(value) => Ok(value.slice(range)),
@@ -155,7 +155,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 /// A string that a command is changing. `finish_edit` must follow.
-pub struct Edit {
+pub(crate) struct Edit {
     key_row: KeyRow,
     header: RecordHeader,
     draft: StringDraft,
@@ -164,12 +164,12 @@ pub struct Edit {
 
 impl Edit {
     /// Whether the string's bytes, length or form have changed. If not, the edit can be dropped.
-    pub fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         self.has_changes
     }
 
     /// Replaces the flags, the expiry time and the recache state that the string would otherwise keep.
-    pub fn set_attributes(&mut self, Attributes { flags, expires_at_ms, recache }: Attributes) {
+    pub(crate) fn set_attributes(&mut self, Attributes { flags, expires_at_ms, recache }: Attributes) {
         self.header = RecordHeader { flags, expires_at_ms, recache, ..self.header };
     }
 }
@@ -183,7 +183,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Starts to change a string or an absent key, and pads it with zeros to `length_min`. A string that is
     /// then longer than `ROW_MAX_BYTES` is divided into pages, if the tablet uses them. Flags and expiry are
     /// kept. Returns `None`, and changes nothing, if the string would exceed `value_max_bytes`.
-    pub fn begin_edit(&mut self, key_row: KeyRow, length_min: u64) -> Option<Edit> {
+    pub(crate) fn begin_edit(&mut self, key_row: KeyRow, length_min: u64) -> Option<Edit> {
         debug_assert!(key_row.head().is_none(), "the caller has checked the type");
         let length = length_min.max(key_row.present().map_or(0, |present| present.value_bytes()));
         if length > self.tablet.value_max_bytes as u64 {
@@ -219,7 +219,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Rewrites a live key with a header that has a new version and another expiry.
-    pub fn rewrite_expiry(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
+    pub(crate) fn rewrite_expiry(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
         let is_renewed = key_row.live().is_some_and(|record| record.expires_at_ms.is_some())
             && header.expires_at_ms.is_some_and(|at_ms| at_ms > self.tablet.clock_ms());
         if is_renewed
@@ -235,7 +235,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Returns the bytes in this range, including the changes so far. Bytes beyond the end are zeros.
-    pub fn read_part(&self, edit: &Edit, range: Range<usize>) -> Result<Vec<u8>, R::Error> {
+    pub(crate) fn read_part(&self, edit: &Edit, range: Range<usize>) -> Result<Vec<u8>, R::Error> {
         match &edit.draft {
             StringDraft::Row(value) => {
                 let mut part = vec![0; range.len()];
@@ -247,7 +247,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Overwrites bytes within the length that was given to `begin_edit`.
-    pub fn write_part(&mut self, edit: &mut Edit, offset: usize, part: &[u8]) -> Result<(), R::Error> {
+    pub(crate) fn write_part(&mut self, edit: &mut Edit, offset: usize, part: &[u8]) -> Result<(), R::Error> {
         let pages = match &mut edit.draft {
             StringDraft::Row(value) => {
                 let old = &mut value[offset..offset + part.len()];
@@ -273,7 +273,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Writes the key's row, and returns its new version.
-    pub fn finish_edit(&mut self, edit: Edit) -> u64 {
+    pub(crate) fn finish_edit(&mut self, edit: Edit) -> u64 {
         let Edit { key_row, header, draft, .. } = edit;
         match draft {
             StringDraft::Row(value) => {
@@ -286,7 +286,12 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Performs a whole edit that writes one part. Returns the new version, or `None` if the string would be
     /// too long.
-    pub fn overwrite(&mut self, key_row: KeyRow, offset: u64, part: &[u8]) -> Result<Option<u64>, R::Error> {
+    pub(crate) fn overwrite(
+        &mut self,
+        key_row: KeyRow,
+        offset: u64,
+        part: &[u8],
+    ) -> Result<Option<u64>, R::Error> {
         let end = offset.saturating_add(part.len() as u64);
         let Some(mut edit) = self.begin_edit(key_row, end) else { return Ok(None) };
         self.write_part(&mut edit, offset as usize, part)?;

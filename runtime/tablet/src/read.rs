@@ -26,7 +26,7 @@ const SCAN_KEYS_MAX: usize = 10_000;
 /// An answer ends once its keys have reached this size.
 const SCAN_BYTES_MAX: usize = 1024 * 1024;
 
-pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R::Error> {
+pub(crate) fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R::Error> {
     match read {
         Read::Get { key } => get(tablet, rows, key),
         Read::Operations(operations) => crate::operations::read(tablet, rows, operations),
@@ -73,7 +73,12 @@ fn get_with_head<R: Rows>(tablet: &Tablet, rows: &R, key: &Key) -> Result<Reply,
 }
 
 /// Whether a key is live by the replicated clock, while the key or one of its fields is due at `now_ms`.
-pub fn is_key_overdue<R: Rows>(tablet: &Tablet, rows: &R, key: &Key, now_ms: u64) -> Result<bool, R::Error> {
+pub(crate) fn is_key_overdue<R: Rows>(
+    tablet: &Tablet,
+    rows: &R,
+    key: &Key,
+    now_ms: u64,
+) -> Result<bool, R::Error> {
     let Some(state) = tablet.namespaces.get(&key.namespace) else { return Ok(false) };
     let Some(value) = rows.get(&data_row(key))? else { return Ok(false) };
     let (version, expires_at_ms, _) = peek_record(&value)?;
@@ -81,7 +86,7 @@ pub fn is_key_overdue<R: Rows>(tablet: &Tablet, rows: &R, key: &Key, now_ms: u64
 }
 
 /// Whether one of these keys is live by the replicated clock, and has expired at `now_ms`.
-pub fn has_overdue_key<R: Rows>(
+pub(crate) fn has_overdue_key<R: Rows>(
     tablet: &Tablet,
     rows: &R,
     namespace: &Namespace,
@@ -102,7 +107,7 @@ pub fn has_overdue_key<R: Rows>(
 }
 
 /// Returns the texts in the reply that may be names of keys, if one of the operations lists keys.
-pub fn listed_keys(operations: &Operations, reply: &Reply) -> Vec<Bytes> {
+pub(crate) fn listed_keys(operations: &Operations, reply: &Reply) -> Vec<Bytes> {
     fn add_texts(value: &Value, texts: &mut Vec<Bytes>) {
         match value {
             Value::Text(text) if text.len() <= KEY_MAX_BYTES => texts.push(text.clone()),

@@ -20,30 +20,30 @@ use crate::{Rows, Tablet};
 
 /// The maximum number of data rows that one empty batch counts. No other entry of the tablet is applied
 /// meanwhile. Releases may use different limits, because the invariant holds for each replica separately.
-pub const RECOUNT_PER_BATCH_MAX: usize = 2_048;
+pub(crate) const RECOUNT_PER_BATCH_MAX: usize = 2_048;
 /// The maximum number of bytes that one empty batch reads for the recount.
 const RECOUNT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Count {
+pub(crate) struct Count {
     pub records: u64,
     pub bytes: u64,
 }
 
 impl Count {
-    pub fn add(&mut self, bytes: u64) {
+    pub(crate) fn add(&mut self, bytes: u64) {
         self.records += 1;
         self.bytes += bytes;
     }
 
-    pub fn take(&mut self, bytes: u64) {
+    pub(crate) fn take(&mut self, bytes: u64) {
         self.records = self.records.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recount {
+pub(crate) struct Recount {
     /// The first data row that has not been counted.
     pub at: Vec<u8>,
     pub counted: BTreeMap<Namespace, Count>,
@@ -52,12 +52,12 @@ pub struct Recount {
 }
 
 impl Recount {
-    pub fn begin() -> Recount {
+    pub(crate) fn begin() -> Recount {
         Recount { at: vec![KIND_DATA], counted: BTreeMap::new(), is_changed: true }
     }
 
     /// Returns the counts to update for a changed row, or `None` if the recount has not reached the row.
-    pub fn counts_to_update(&mut self, row: &[u8], namespace: &Namespace) -> Option<&mut Count> {
+    pub(crate) fn counts_to_update(&mut self, row: &[u8], namespace: &Namespace) -> Option<&mut Count> {
         if row >= &self.at[..] {
             return None;
         }
@@ -66,11 +66,11 @@ impl Recount {
     }
 
     /// Resets a namespace's counts after a flush.
-    pub fn forget(&mut self, namespace: &Namespace) {
+    pub(crate) fn forget(&mut self, namespace: &Namespace) {
         self.is_changed |= self.counted.remove(namespace).is_some();
     }
 
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64 + self.at.len());
         out.put_u8(FORMAT);
         out.put_u32(self.at.len() as u32);
@@ -85,7 +85,7 @@ impl Recount {
         out.freeze()
     }
 
-    pub fn decode(bytes: &Bytes) -> Result<Recount, BadBytes> {
+    pub(crate) fn decode(bytes: &Bytes) -> Result<Recount, BadBytes> {
         let mut reader = Reader::new(bytes, "recount row");
         check_format(&mut reader)?;
         let length = reader.count(1)?;
@@ -128,7 +128,7 @@ fn count_batch<R: Rows>(
 
 /// Returns a namespace's exact count for a read, by finishing a copy of the recount. Returns `None` if no
 /// recount is running, or if more than one batch of it is left.
-pub fn exact_count<R: Rows>(
+pub(crate) fn exact_count<R: Rows>(
     tablet: &Tablet,
     rows: &R,
     namespace: &Namespace,
@@ -140,7 +140,7 @@ pub fn exact_count<R: Rows>(
 
 /// Counts the next rows, and replaces the estimates when it reaches the end. It must run before the batch
 /// removes any row, because it reads the stored rows and does not see the batch's changes.
-pub fn advance<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+pub(crate) fn advance<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let Some(mut recount) = context.tablet.recount.take() else { return Ok(()) };
     match count_batch(&mut recount, context.tablet, context.rows)? {
         Some(at) => {

@@ -22,18 +22,18 @@ use crate::rows::{
 use crate::{Changes, Rows};
 
 /// The maximum number of expired records that one empty batch removes, which takes a few milliseconds.
-pub const EXPIRE_PER_BATCH_MAX: usize = 1024;
+pub(crate) const EXPIRE_PER_BATCH_MAX: usize = 1024;
 /// The maximum number of data rows that one empty batch checks for flushed records.
-pub const SWEEP_PER_BATCH_MAX: usize = 2048;
+pub(crate) const SWEEP_PER_BATCH_MAX: usize = 2048;
 /// The maximum number of rows of deleted collections that one empty batch removes.
-pub const GARBAGE_PER_BATCH_MAX: usize = 2048;
+pub(crate) const GARBAGE_PER_BATCH_MAX: usize = 2048;
 /// The maximum number of deleted collections that one empty batch works on.
 const COLLECTIONS_PER_BATCH_MAX: usize = 256;
 
 /// Caches where the removal of expired keys and of deleted collections continues. It is kept in memory only
 /// and saves work without changing any result.
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     expiry: RowQueue,
     /// Whether `expiry` lacks due rows of hidden namespaces.
     has_skipped: bool,
@@ -55,7 +55,7 @@ impl Default for Progress {
 
 impl Progress {
     /// Returns the time of the earliest expiry row.
-    pub fn first_expiry_ms<R: Rows>(&mut self, rows: &R) -> Result<Option<u64>, R::Error> {
+    pub(crate) fn first_expiry_ms<R: Rows>(&mut self, rows: &R) -> Result<Option<u64>, R::Error> {
         let first = self.expiry.front(rows, 1, |_| true)?.pop();
         Ok(first.map(|row| split_expiry_row(&row)).transpose()?.map(|(at_ms, _)| at_ms))
     }
@@ -87,26 +87,26 @@ impl Progress {
     }
 
     /// Brings the skipped expiry rows back. Call it when a namespace stops being hidden.
-    pub fn recall_hidden(&mut self) {
+    pub(crate) fn recall_hidden(&mut self) {
         if std::mem::take(&mut self.has_skipped) {
             self.expiry = RowQueue::new(KIND_EXPIRY);
         }
     }
 
     /// Whether a deleted collection still has rows to remove.
-    pub fn has_garbage<R: Rows>(&mut self, rows: &R) -> Result<bool, R::Error> {
+    pub(crate) fn has_garbage<R: Rows>(&mut self, rows: &R) -> Result<bool, R::Error> {
         Ok(!self.garbage.front(rows, 1, |_| true)?.is_empty())
     }
 
     /// Updates the cached expiry and garbage rows. It must be called with the changes of every batch.
-    pub fn update(&mut self, changes: &Changes) {
+    pub(crate) fn update(&mut self, changes: &Changes) {
         self.expiry.update(changes);
         self.garbage.update(changes);
     }
 }
 
 /// Removes expired records and hash fields, the earliest first.
-pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+pub(crate) fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let clock_ms = context.tablet.state.clock_ms;
     if context.tablet.expiry_not_before_ms.is_none_or(|at| at > clock_ms) {
         return Ok(());
@@ -205,7 +205,7 @@ fn abandon_elements<R: Rows>(
 
 /// Removes the rows of collections that were deleted before this batch. No command can see these rows, so
 /// releases may remove different numbers of them.
-pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+pub(crate) fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let (progress, changes) = (&mut context.tablet.removal, &mut context.changes);
     let all = progress.garbage.front(context.rows, COLLECTIONS_PER_BATCH_MAX, |_| false)?;
     context.tablet.has_garbage = changes.rows_from(&[KIND_GARBAGE]).next().is_some();
@@ -237,7 +237,7 @@ pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
 }
 
 /// Continues the sweep that removes the rows of flushed records.
-pub fn sweep<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+pub(crate) fn sweep<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let Some(from) = context.tablet.sweep_from.take() else { return Ok(()) };
     let tablet = &*context.tablet;
     let mut dead = Vec::new();

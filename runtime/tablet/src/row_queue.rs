@@ -14,7 +14,7 @@ const CACHE_MAX_BYTES: usize = 128 << 10;
 const ROW_OVERHEAD_BYTES: usize = 48;
 
 #[derive(Debug)]
-pub struct RowQueue {
+pub(crate) struct RowQueue {
     kind: u8,
     /// All rows of the kind that are smaller than `unread_from`.
     known: BTreeSet<Vec<u8>>,
@@ -25,13 +25,13 @@ pub struct RowQueue {
 
 impl RowQueue {
     /// Creates an empty queue, which loads rows on demand.
-    pub fn new(kind: u8) -> RowQueue {
+    pub(crate) fn new(kind: u8) -> RowQueue {
         RowQueue { kind, known: BTreeSet::new(), known_bytes: 0, unread_from: Some(vec![kind]) }
     }
 
     /// Returns the first `count` rows, but stops after the first row for which `is_last` holds. `is_last`
     /// must also hold for all later rows.
-    pub fn front<R: Rows>(
+    pub(crate) fn front<R: Rows>(
         &mut self,
         rows: &R,
         count: usize,
@@ -59,7 +59,7 @@ impl RowQueue {
     }
 
     /// Applies a batch's changes to the cached rows.
-    pub fn update(&mut self, changes: &Changes) {
+    pub(crate) fn update(&mut self, changes: &Changes) {
         for (row, value) in changes_of_kind(changes, self.kind) {
             if value.is_none() {
                 self.remove(row);
@@ -82,7 +82,7 @@ impl RowQueue {
     }
 
     /// Drops a row from the cache. If the store still has the row, `front` may or may not return it again.
-    pub fn remove(&mut self, row: &[u8]) {
+    pub(crate) fn remove(&mut self, row: &[u8]) {
         if self.known.remove(row) {
             self.known_bytes -= row.len() + ROW_OVERHEAD_BYTES;
         }

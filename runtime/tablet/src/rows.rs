@@ -56,36 +56,34 @@ pub const KIND_ELEMENT: u8 = 5;
 pub const KIND_GARBAGE: u8 = 6;
 
 /// The key of the row that holds the [`State`].
-pub const STATE_ROW: &[u8] = &[KIND_SYSTEM, b's'];
+pub(crate) const STATE_ROW: &[u8] = &[KIND_SYSTEM, b's'];
 /// The key of the row that `capability_row` builds.
-pub const FEATURE_ROW: &[u8] = &[KIND_SYSTEM, b'f'];
+pub(crate) const FEATURE_ROW: &[u8] = &[KIND_SYSTEM, b'f'];
 /// The key of the row that records where the sweep for flushed records continues.
-pub const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
+pub(crate) const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
 /// Present once the tablet stores collections as trees. Releases that cannot read trees refuse this row.
-pub const CONVERSION_ROW: &[u8] = &[KIND_SYSTEM, b'v'];
-/// Present once the tablet may store strings in pages. Releases that cannot read them refuse this row.
-pub const PAGED_STRINGS_ROW: &[u8] = &[KIND_SYSTEM, Capability::PagedStrings.marker().unwrap()];
+pub(crate) const CONVERSION_ROW: &[u8] = &[KIND_SYSTEM, b'v'];
 /// Present once the cluster has had a standby or was one. Releases without standbys refuse this row.
-pub const STANDBY_ROW: &[u8] = &[KIND_SYSTEM, b'y'];
+pub(crate) const STANDBY_ROW: &[u8] = &[KIND_SYSTEM, b'y'];
 /// Present once a namespace has had a twin.
 pub(crate) const LINKS_ROW: &[u8] = &[KIND_SYSTEM, b'm'];
 /// The key of the row that holds the tablet's slots. It exists only after a split.
-pub const RANGE_ROW: &[u8] = &[KIND_SYSTEM, b'r'];
+pub(crate) const RANGE_ROW: &[u8] = &[KIND_SYSTEM, b'r'];
 /// The key of the row that holds the progress of a recount after a split.
-pub const RECOUNT_ROW: &[u8] = &[KIND_SYSTEM, b'c'];
+pub(crate) const RECOUNT_ROW: &[u8] = &[KIND_SYSTEM, b'c'];
 /// The prefix of the rows that hold a [`NamespaceState`]. The namespace's name follows it.
 pub const NAMESPACE_PREFIX: &[u8] = &[KIND_SYSTEM, b'n'];
 
 /// The first byte of the value of a string's data row, a session row and most system rows.
 pub const FORMAT: u8 = 1;
 /// The first byte of a head row for a paged string, or for an old collection that has a row for each entry.
-pub const FORMAT_HEAD: u8 = 2;
+pub(crate) const FORMAT_HEAD: u8 = 2;
 /// The first byte of a head row whose collection is a tree.
-pub const FORMAT_TREE_HEAD: u8 = 3;
+pub(crate) const FORMAT_TREE_HEAD: u8 = 3;
 /// The size of a head's fixed fields, which follow the record header.
 pub const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 8;
 /// The offset of `Head::bytes` in the value of a head row.
-pub const HEAD_BYTES_AT: usize = 29 + 1 + 8 + 8;
+pub(crate) const HEAD_BYTES_AT: usize = 29 + 1 + 8 + 8;
 /// Offset of `auxiliary_bytes` in the head row of a tree.
 const AUXILIARY_BYTES_OFFSET: usize = RECORD_HEADER_BYTES + HEAD_BYTES;
 pub(super) const RECORD_HEADER_BYTES: usize = 1 + 4 + 8 + 8 + 8;
@@ -121,7 +119,7 @@ pub(crate) fn capability_of_marker(row: &[u8]) -> Option<Capability> {
 }
 
 /// Returns the row that records where the conversion to trees continues. `None` means that it is done.
-pub fn conversion_row(from: Option<&[u8]>) -> (Vec<u8>, Option<Bytes>) {
+pub(crate) fn conversion_row(from: Option<&[u8]>) -> (Vec<u8>, Option<Bytes>) {
     (CONVERSION_ROW.to_vec(), Some(encode_sweep(from.unwrap_or_default())))
 }
 
@@ -170,7 +168,7 @@ pub fn split_data_row(row: &[u8]) -> Result<(&str, &[u8]), BadBytes> {
 }
 
 /// Returns the key of a data row's expiry row. These rows sort by time, so the next to expire comes first.
-pub fn expiry_row(expires_at_ms: u64, data_row: &[u8]) -> Vec<u8> {
+pub(crate) fn expiry_row(expires_at_ms: u64, data_row: &[u8]) -> Vec<u8> {
     let mut row = Vec::with_capacity(EXPIRY_HEADER_BYTES + data_row.len());
     row.push(KIND_EXPIRY);
     row.extend_from_slice(&expires_at_ms.to_be_bytes());
@@ -179,7 +177,7 @@ pub fn expiry_row(expires_at_ms: u64, data_row: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the time in an expiry row, and the data row to which it refers.
-pub fn split_expiry_row(row: &[u8]) -> Result<(u64, Vec<u8>), BadBytes> {
+pub(crate) fn split_expiry_row(row: &[u8]) -> Result<(u64, Vec<u8>), BadBytes> {
     let bad = BadBytes { what: "expiry row", at: 0, rule: "kind, time and a data row's fields" };
     let (at, place) = row.get(1..).and_then(<[u8]>::split_first_chunk::<8>).ok_or(bad)?;
     Ok((u64::from_be_bytes(*at), [&[KIND_DATA], place].concat()))
@@ -239,7 +237,7 @@ pub fn encode_record(header: &RecordHeader, pieces: [&[u8]; 2]) -> Bytes {
 }
 
 /// Decodes a record, whose value is a slice of `bytes`. For a head row, the value is the encoded head.
-pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
+pub(crate) fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     let mut reader = Reader::new(bytes, "record");
     if !matches!(reader.u8()?, FORMAT | FORMAT_HEAD | FORMAT_TREE_HEAD) {
         return Err(reader.bad("unknown format version"));
@@ -262,7 +260,7 @@ pub(crate) fn borrow_string(bytes: &[u8]) -> Option<RecordRef<'_>> {
 
 /// Returns a record's version, expiry time and value length without reading the value. For a collection or a
 /// paged string, the length is the size that counts against quotas.
-pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> {
+pub(crate) fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> {
     let bad = BadBytes { what: "record", at: 0, rule: "a known format and a whole header" };
     let number = |at: usize| {
         let digits = bytes.get(at..).and_then(<[u8]>::first_chunk::<8>);
@@ -281,7 +279,7 @@ pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> 
 }
 
 /// Returns the modification time of a record that [`peek_record`] has accepted.
-pub fn peek_modified_ms(bytes: &[u8]) -> u64 {
+pub(crate) fn peek_modified_ms(bytes: &[u8]) -> u64 {
     let time = bytes.get(..RECORD_HEADER_BYTES).and_then(<[u8]>::last_chunk);
     time.map_or(0, |time| Recache::split(u64::from_be_bytes(*time)).0)
 }
@@ -405,18 +403,8 @@ impl NamespaceState {
     }
 }
 
-/// Visits the rows starting at `from`, until `visit` returns false or an error. The error is returned.
-pub fn try_scan<R: Rows>(
-    rows: &R,
-    from: &[u8],
-    visit: impl FnMut(&[u8], &[u8]) -> Result<bool, BadBytes>,
-) -> Result<(), R::Error> {
-    // The kind 0xFF belongs to the storage, so every row of a tablet sorts before it.
-    try_scan_range(rows, from, &[u8::MAX], visit)
-}
-
-/// Like [`try_scan`], but ends before the row `to`.
-pub fn try_scan_range<R: Rows>(
+/// Visits the rows in `from..to`, until `visit` returns false or an error. The error is returned.
+pub(crate) fn try_scan_range<R: Rows>(
     rows: &R,
     from: &[u8],
     to: &[u8],
@@ -495,7 +483,7 @@ pub fn changed_names(changes: &Changes) -> impl Iterator<Item = (&str, &[u8])> {
 }
 
 /// Encodes the data row at which the sweep for flushed records, or the conversion to trees, continues.
-pub fn encode_sweep(from: &[u8]) -> Bytes {
+pub(crate) fn encode_sweep(from: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + from.len());
     out.put_u8(FORMAT);
     out.put_slice(from);
@@ -503,7 +491,7 @@ pub fn encode_sweep(from: &[u8]) -> Bytes {
 }
 
 /// Decodes the value that [`encode_sweep`] produces.
-pub fn decode_sweep(bytes: &Bytes) -> Result<Vec<u8>, BadBytes> {
+pub(crate) fn decode_sweep(bytes: &Bytes) -> Result<Vec<u8>, BadBytes> {
     let mut reader = Reader::new(bytes, "sweep row");
     check_format(&mut reader)?;
     Ok(reader.rest().to_vec())

@@ -43,13 +43,13 @@ pub const SESSIONS_MAX: usize = 4096;
 /// tablet.
 pub const REPLIES_PER_SESSION_MAX: usize = 4096;
 /// The idle time after which a session is forgotten.
-pub const IDLE_MAX_MS: u64 = 60 * 60 * 1000;
+pub(crate) const IDLE_MAX_MS: u64 = 60 * 60 * 1000;
 /// The minimum idle time after which a full table may drop its oldest session to make room.
 pub const KEEP_MIN_MS: u64 = 10 * 60 * 1000;
 /// The most by which one batch can advance the sessions' clock.
-pub const CLOCK_STEP_MAX_MS: u64 = 1000;
+pub(crate) const CLOCK_STEP_MAX_MS: u64 = 1000;
 /// The size of the largest reply that a session keeps in memory and in its own row.
-pub const KEPT_VALUE_MAX_BYTES: usize = 1024;
+pub(crate) const KEPT_VALUE_MAX_BYTES: usize = 1024;
 /// Once the large replies that a sender has yet to receive exceed this size, its further writes wait.
 pub const LARGE_REPLIES_MAX_BYTES: usize = 256 * 1024 * 1024;
 /// The size of an encoded outcome without its value.
@@ -81,7 +81,7 @@ struct Session {
 }
 
 #[derive(Debug)]
-pub struct Sessions {
+pub(crate) struct Sessions {
     by_id: BTreeMap<u64, Session>,
     /// The sessions whose rows this batch must write or delete.
     changed: Vec<u64>,
@@ -119,13 +119,13 @@ pub fn is_reply_row(row: &[u8]) -> bool {
 }
 
 /// Whether the outcome is too large for the row of its session.
-pub fn is_large(outcome: &Outcome) -> bool {
+pub(crate) fn is_large(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Reply(reply) if reply.value_bytes() > KEPT_VALUE_MAX_BYTES)
 }
 
 /// The decision whether to apply an item.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     Apply,
     /// The item is not applied, and gets this outcome.
     Answer(Outcome),
@@ -133,7 +133,7 @@ pub enum Verdict {
 
 impl Sessions {
     /// Loads a session from its stored row.
-    pub fn load(&mut self, row: &[u8], value: &Bytes) -> Result<(), BadBytes> {
+    pub(crate) fn load(&mut self, row: &[u8], value: &Bytes) -> Result<(), BadBytes> {
         let bad = BadBytes { what: "session row", at: 1, rule: "its key is the kind and a u64" };
         let id = row.get(1..).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes).ok_or(bad)?;
         let session = decode_session(value)?;
@@ -145,7 +145,7 @@ impl Sessions {
 
     /// Returns a copy that gives the same verdicts for these items. It includes other sessions only if the
     /// table may become full.
-    pub fn copy_for(&self, items: &[Item]) -> Sessions {
+    pub(crate) fn copy_for(&self, items: &[Item]) -> Sessions {
         let ids: BTreeSet<u64> = items.iter().map(|item| item.session).collect();
         let mut by_id: BTreeMap<u64, Session> =
             ids.iter().filter_map(|id| Some((*id, self.by_id.get(id)?.clone()))).collect();
@@ -156,17 +156,17 @@ impl Sessions {
         Sessions { by_id, unstored, none_idle_before_ms: self.none_idle_before_ms, ..Sessions::default() }
     }
 
-    pub fn contains(&self, id: u64) -> bool {
+    pub(crate) fn contains(&self, id: u64) -> bool {
         self.by_id.contains_key(&id)
     }
 
     /// Whether the session has the outcome of the write with this number.
-    pub fn has_outcome(&self, id: u64, sequence: u64) -> bool {
+    pub(crate) fn has_outcome(&self, id: u64, sequence: u64) -> bool {
         self.by_id.get(&id).is_some_and(|session| session.find(sequence).is_some())
     }
 
     /// Whether the item is no retry, and its session exists but has no record of it.
-    pub fn is_first_attempt(&self, item: &Item) -> bool {
+    pub(crate) fn is_first_attempt(&self, item: &Item) -> bool {
         let is_new = |session: &Session| {
             item.sequence >= session.answered_below && session.find(item.sequence).is_none()
         };
@@ -175,7 +175,7 @@ impl Sessions {
 
     /// Forgets the sessions that were idle for `IDLE_MAX_MS`. `now_ms` is the sessions' clock, not the
     /// replicated clock.
-    pub fn forget_idle(&mut self, now_ms: u64) {
+    pub(crate) fn forget_idle(&mut self, now_ms: u64) {
         if now_ms < self.none_idle_before_ms {
             return;
         }
@@ -198,7 +198,7 @@ impl Sessions {
     /// Decides whether to apply an item. Also starts or refreshes its session, and drops the replies that the
     /// sender no longer needs. A retry never starts a session: its first attempt may have been applied in a
     /// session that was since forgotten, so it gets `Unknown`.
-    pub fn check<R: Rows>(&mut self, rows: &R, item: &Item, now_ms: u64) -> Result<Verdict, R::Error> {
+    pub(crate) fn check<R: Rows>(&mut self, rows: &R, item: &Item, now_ms: u64) -> Result<Verdict, R::Error> {
         if item.session == 0 {
             return Ok(Verdict::Apply);
         }
@@ -239,7 +239,7 @@ impl Sessions {
 
     /// Whether the item must wait until its sender has received some large replies. A retry and the oldest
     /// unanswered write never wait, so the sender always makes progress.
-    pub fn lacks_room_for(&self, item: &Item) -> bool {
+    pub(crate) fn lacks_room_for(&self, item: &Item) -> bool {
         let is_full = |session: &&Session| session.large_bytes > LARGE_REPLIES_MAX_BYTES;
         self.by_id.get(&item.session).filter(is_full).is_some_and(|session| {
             let awaited = session.answers.iter().filter(|(sequence, _)| *sequence >= item.answered_below);
@@ -250,12 +250,12 @@ impl Sessions {
     }
 
     /// Keeps the outcome of an item that was applied. It must not be large.
-    pub fn keep(&mut self, item: &Item, outcome: &Outcome) {
+    pub(crate) fn keep(&mut self, item: &Item, outcome: &Outcome) {
         self.keep_as(item, |_| Kept::Here(encoded(outcome)));
     }
 
     /// Keeps a large outcome in a row of its own.
-    pub fn keep_in_row(&mut self, item: &Item, outcome: &Outcome) {
+    pub(crate) fn keep_in_row(&mut self, item: &Item, outcome: &Outcome) {
         let Some(slot) = slot_of_item(item) else { return self.keep(item, &Outcome::Unknown) };
         self.keep_as(item, |replies| {
             let reply = encoded(outcome);
@@ -276,20 +276,20 @@ impl Sessions {
     }
 
     /// Keeps a large reply that gets no row in this replica's memory.
-    pub fn keep_unstored(&mut self, item: &Item, outcome: &Outcome) {
+    pub(crate) fn keep_unstored(&mut self, item: &Item, outcome: &Outcome) {
         if let (Outcome::Reply(reply), true) = (outcome, self.contains(item.session)) {
             self.unstored.keep(item, detached(reply));
         }
     }
 
     /// Returns the reply for an item whose verdict is `Unknown`, if this replica still has it in memory.
-    pub fn unstored_reply(&self, item: &Item) -> Option<Reply> {
+    pub(crate) fn unstored_reply(&self, item: &Item) -> Option<Reply> {
         self.unstored.get(item).cloned()
     }
 
     /// Adds the rows of the sessions that changed, and of their replies in these slots. After a split, a
     /// session also lists the replies of the sibling, which deletes them itself.
-    pub fn write(&mut self, changes: &mut Changes, slots: &RangeInclusive<SlotId>) {
+    pub(crate) fn write(&mut self, changes: &mut Changes, slots: &RangeInclusive<SlotId>) {
         changes.extend(std::mem::take(&mut self.replies).into_iter().filter(|(row, _)| is_own(row, slots)));
         for id in self.changed.drain(..) {
             let value = self.by_id.get_mut(&id).map(|session| {
@@ -301,7 +301,7 @@ impl Sessions {
     }
 
     /// Adds the rows of all sessions, for the child of a split.
-    pub fn copy(&self, rows: &mut Changes) {
+    pub(crate) fn copy(&self, rows: &mut Changes) {
         for (id, session) in &self.by_id {
             rows.insert(session_row(*id), Some(encode_session(session)));
         }

@@ -88,14 +88,14 @@ impl Split {
 
 /// The content of the range row, which both tablets have after a split.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Range {
+pub(crate) struct Range {
     pub slots: RangeInclusive<SlotId>,
     /// The minimum epoch of a request that has no key.
     pub since_epoch: u32,
 }
 
 impl Range {
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(9);
         out.put_u8(FORMAT);
         out.put_u16(self.slots.start().0);
@@ -104,7 +104,7 @@ impl Range {
         out.freeze()
     }
 
-    pub fn decode(bytes: &Bytes) -> Result<Range, BadBytes> {
+    pub(crate) fn decode(bytes: &Bytes) -> Result<Range, BadBytes> {
         let mut reader = Reader::new(bytes, "range row");
         check_format(&mut reader)?;
         let slots = SlotId(reader.u16()?)..=SlotId(reader.u16()?);

@@ -4,7 +4,7 @@ use dkc_kv::Fault;
 
 use crate::Rows;
 
-pub enum EarlyExit<E> {
+pub(crate) enum EarlyExit<E> {
     /// An error with a fixed text.
     Fault(Fault),
     /// An error with its own text.
@@ -20,4 +20,4 @@ impl<E> From<E> for EarlyExit<E> {
 }
 
 /// The result of an operation on the rows `R`.
-pub type ActResult<T, R> = Result<T, EarlyExit<<R as Rows>::Error>>;
+pub(crate) type ActResult<T, R> = Result<T, EarlyExit<<R as Rows>::Error>>;

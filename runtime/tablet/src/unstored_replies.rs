@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 32 * 1024 * 1024;
 type WriteId = (u64, u64);
 
 #[derive(Debug, Default)]
-pub struct UnstoredReplies {
+pub(crate) struct UnstoredReplies {
     /// Each reply with its key in `by_age`.
     by_write: BTreeMap<WriteId, (u64, Reply)>,
     by_age: BTreeMap<u64, WriteId>,
@@ -27,11 +27,11 @@ pub struct UnstoredReplies {
 }
 
 impl UnstoredReplies {
-    pub fn get(&self, item: &Item) -> Option<&Reply> {
+    pub(crate) fn get(&self, item: &Item) -> Option<&Reply> {
         self.by_write.get(&(item.session, item.sequence)).map(|(_, reply)| reply)
     }
 
-    pub fn keep(&mut self, item: &Item, reply: Reply) {
+    pub(crate) fn keep(&mut self, item: &Item, reply: Reply) {
         let id = (item.session, item.sequence);
         self.remove(id);
         self.bytes += reply.value_bytes();
@@ -44,7 +44,7 @@ impl UnstoredReplies {
     }
 
     /// Drops the session's replies to lower sequence numbers.
-    pub fn forget_below(&mut self, session: u64, sequence: u64) {
+    pub(crate) fn forget_below(&mut self, session: u64, sequence: u64) {
         while !self.by_write.is_empty()
             && let Some((&id, _)) = self.by_write.range((session, 0)..(session, sequence)).next()
         {
@@ -53,7 +53,7 @@ impl UnstoredReplies {
     }
 
     /// Returns a copy with only the replies to these items.
-    pub fn copy_for(&self, items: &[Item]) -> UnstoredReplies {
+    pub(crate) fn copy_for(&self, items: &[Item]) -> UnstoredReplies {
         let mut copy = UnstoredReplies::default();
         for item in items {
             if let Some(reply) = self.get(item) {

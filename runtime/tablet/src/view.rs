@@ -14,7 +14,7 @@ use crate::stop::ActResult;
 use crate::{Rows, Tablet};
 
 /// Read access to a tablet. The files in `operations` add the Redis reads as methods.
-pub struct View<'a, R: Rows> {
+pub(crate) struct View<'a, R: Rows> {
     pub tablet: &'a Tablet,
     pub rows: &'a R,
     pub changes: &'a Overlay,
@@ -25,7 +25,7 @@ pub struct View<'a, R: Rows> {
 }
 
 /// The content of a key's data row. The record may be expired or flushed.
-pub struct ExistingRecord {
+pub(crate) struct ExistingRecord {
     /// The value is empty for a collection or a paged string. `View::find_with_value` loads a paged string.
     pub record: Record,
     /// The length of a string that is stored in this row, even if `record` was found without its value.
@@ -38,25 +38,25 @@ pub struct ExistingRecord {
 }
 
 /// Whether a record is in its namespace's counts, and whether clients see it.
-pub struct Liveness {
+pub(crate) struct Liveness {
     pub is_counted: bool,
     pub is_live: bool,
 }
 
 impl ExistingRecord {
     /// Returns the time of the record's expiry row.
-    pub fn due_ms(&self) -> Option<u64> {
+    pub(crate) fn due_ms(&self) -> Option<u64> {
         self.record.expires_at_ms.into_iter().chain(self.head.as_ref().and_then(Head::fields_due_ms)).min()
     }
 
     /// Returns the size of the value as the namespace counts it.
-    pub fn value_bytes(&self) -> u64 {
+    pub(crate) fn value_bytes(&self) -> u64 {
         self.head.as_ref().map_or(self.string_bytes as u64, Head::counted_bytes)
     }
 }
 
 /// The result of looking up a key: the key of its data row, and the row's content if it exists.
-pub struct KeyRow {
+pub(crate) struct KeyRow {
     pub key: Key,
     pub row: Vec<u8>,
     pub present: Option<ExistingRecord>,
@@ -64,35 +64,35 @@ pub struct KeyRow {
 
 impl KeyRow {
     /// Returns the stored record if it is live. The field of the same name also holds dead records.
-    pub fn present(&self) -> Option<&ExistingRecord> {
+    pub(crate) fn present(&self) -> Option<&ExistingRecord> {
         self.present.as_ref().filter(|present| present.is_live)
     }
 
     /// Returns the live record. For a collection, only its header fields are set.
-    pub fn live(&self) -> Option<&Record> {
+    pub(crate) fn live(&self) -> Option<&Record> {
         self.present().map(|present| &present.record)
     }
 
     /// Returns the head if the key holds a live collection. A paged string does not count.
-    pub fn head(&self) -> Option<&Head> {
+    pub(crate) fn head(&self) -> Option<&Head> {
         self.any_head().filter(|head| !head.is_string())
     }
 
     /// Returns the head of a live collection or paged string.
-    pub fn any_head(&self) -> Option<&Head> {
+    pub(crate) fn any_head(&self) -> Option<&Head> {
         self.present().and_then(|present| present.head.as_ref())
     }
 }
 
 impl<R: Rows> View<'_, R> {
-    pub fn row(&self, row: &[u8]) -> Result<Option<Bytes>, R::Error> {
+    pub(crate) fn row(&self, row: &[u8]) -> Result<Option<Bytes>, R::Error> {
         match self.changes.get(row) {
             Some(changed) => Ok(changed.shared_value()),
             None => self.rows.get(row),
         }
     }
 
-    pub fn find_row(&self, key: &Key) -> Result<KeyRow, R::Error> {
+    pub(crate) fn find_row(&self, key: &Key) -> Result<KeyRow, R::Error> {
         let row = data_row(key);
         let decode = |value: Option<Bytes>| value.map(|value| self.decode_existing(key, &value)).transpose();
         let present = match self.changes.get(&row) {
@@ -105,7 +105,7 @@ impl<R: Rows> View<'_, R> {
 
     /// Like `find_row`, but the record's value is always empty. This is cheaper for a write that replaces or
     /// removes the value.
-    pub fn find_without_value(&self, key: &Key) -> Result<KeyRow, R::Error> {
+    pub(crate) fn find_without_value(&self, key: &Key) -> Result<KeyRow, R::Error> {
         let mut key_row = KeyRow { key: key.clone(), row: data_row(key), present: None };
         let mut undecoded = None;
         let mut visit = |bytes: &[u8]| match borrow_string(bytes) {
@@ -158,7 +158,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     #[inline]
-    pub fn liveness(&self, key: &Key, version: u64, expires_at_ms: Option<u64>) -> Liveness {
+    pub(crate) fn liveness(&self, key: &Key, version: u64, expires_at_ms: Option<u64>) -> Liveness {
         let state = self.tablet.namespaces.get(&key.namespace);
         Liveness {
             is_counted: state.is_some_and(|state| version > state.flushed_version),
@@ -170,7 +170,7 @@ impl<R: Rows> View<'_, R> {
     /// Visits the rows that have a prefix, starting at `prefix` followed by `from`, until `visit` returns
     /// false. `visit` gets the keys without the prefix. Fails as soon as `visit` has exceeded the command's
     /// memory budget.
-    pub fn scan(
+    pub(crate) fn scan(
         &self,
         prefix: &[u8],
         from: &[u8],
@@ -183,7 +183,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Like `scan`, for a caller whose memory is bounded by other means.
-    pub fn scan_unmetered(
+    pub(crate) fn scan_unmetered(
         &self,
         prefix: &[u8],
         from: &[u8],

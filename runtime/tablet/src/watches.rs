@@ -32,15 +32,15 @@ const GENERATION_MS: u64 = 60_000;
 /// A generation of this size is replaced at any age.
 const GENERATION_KEYS_MAX: usize = 1 << 18;
 /// The number of recently created keys that a replica remembers, in 16 bytes each.
-pub const CREATIONS_MAX: usize = 2048;
+pub(crate) const CREATIONS_MAX: usize = 2048;
 
 /// Whether a watched version is a token for an absent key.
-pub fn is_token(version: u64) -> bool {
+pub(crate) fn is_token(version: u64) -> bool {
     version & TOKEN != 0
 }
 
 #[derive(Debug, Default)]
-pub struct AbsentWatches(Mutex<Generations>);
+pub(crate) struct AbsentWatches(Mutex<Generations>);
 
 /// For each fingerprint of a key, the value of the version counter since which the key has not been written.
 #[derive(Debug, Default)]
@@ -116,12 +116,12 @@ impl Generations {
 
 impl AbsentWatches {
     /// Declares that this replica sees every creation after this position, and may have missed earlier ones.
-    pub fn start_at(&mut self, position: u64) {
+    pub(crate) fn start_at(&mut self, position: u64) {
         self.0.get_mut().recent.complete_since = Some(position);
     }
 
     /// Remembers the key, and returns the token for a `WATCH` at this position.
-    pub fn watch(&self, key: &Key, position: u64, now_ms: u64) -> u64 {
+    pub(crate) fn watch(&self, key: &Key, position: u64, now_ms: u64) -> u64 {
         self.0.lock().age(now_ms);
         self.unwritten_since(key.fingerprint(), position);
         TOKEN | position
@@ -135,7 +135,7 @@ impl AbsentWatches {
     }
 
     /// Notes a write. `created_at` is its version, if the key did not exist before.
-    pub fn note_write(&mut self, key: &Key, created_at: Option<u64>) {
+    pub(crate) fn note_write(&mut self, key: &Key, created_at: Option<u64>) {
         let known = self.0.get_mut();
         if created_at.is_some() || !known.young.is_empty() || !known.old.is_empty() || known.written.is_some()
         {
@@ -144,12 +144,12 @@ impl AbsentWatches {
     }
 
     /// Returns a copy without keys, which only collects writes.
-    pub fn recording() -> AbsentWatches {
+    pub(crate) fn recording() -> AbsentWatches {
         AbsentWatches(Mutex::new(Generations { written: Some(Vec::new()), ..Generations::default() }))
     }
 
     /// Repeats the writes that a copy has seen.
-    pub fn note_writes_of(&mut self, copy: AbsentWatches) {
+    pub(crate) fn note_writes_of(&mut self, copy: AbsentWatches) {
         let copy = copy.0.into_inner();
         if let Some(position) = copy.recent.complete_since {
             self.start_at(position);
@@ -159,7 +159,7 @@ impl AbsentWatches {
 
     /// Returns a copy with only these keys, for the leader's evaluation of a batch. A key that was not
     /// remembered is remembered from `position` on, so that the retry of its transaction can succeed.
-    pub fn copy_for(&self, keys: impl Iterator<Item = Key>, position: u64) -> AbsentWatches {
+    pub(crate) fn copy_for(&self, keys: impl Iterator<Item = Key>, position: u64) -> AbsentWatches {
         let fingerprints = keys.map(|key| key.fingerprint());
         let young = fingerprints.map(|item| (item, self.unwritten_since(item, position))).collect();
         AbsentWatches(Mutex::new(Generations { young, written: Some(Vec::new()), ..Generations::default() }))
@@ -173,7 +173,7 @@ impl AbsentWatches {
 
     /// Returns the version that replaces a token in the log: 0 if the key has not been written since the
     /// `WATCH`, and otherwise `NO_VERSION`.
-    pub fn resolve(&self, key: &Key, token: u64) -> u64 {
+    pub(crate) fn resolve(&self, key: &Key, token: u64) -> u64 {
         let since = self.0.lock().young.get(&key.fingerprint()).copied();
         if since.is_some_and(|since| since <= token & !TOKEN) { 0 } else { NO_VERSION }
     }

@@ -1,6 +1,8 @@
 //! Tests whole servers as processes on loopback: bootstrap, availability when a leader dies, restarts,
 //! snapshots, supervision, refusals and rolled-back directories.
 
+#![allow(unreachable_pub, reason = "a test exports nothing")]
+
 mod added_actions;
 mod authority;
 #[cfg(not(feature = "simulation"))]

@@ -48,7 +48,7 @@ pub(super) struct Connections<'a> {
 
 impl<'a> Connections<'a> {
     /// Lists the application's pairs on these slaves.
-    pub fn new(
+    pub(crate) fn new(
         inventory: &'a Inventory,
         observed: &'a ObservedState,
         app: &'a App,
@@ -82,7 +82,7 @@ impl<'a> Connections<'a> {
     }
 
     /// Tests each pair from its host. Ctrl-C ends only the tests, so that the password is still printed.
-    pub async fn test(&mut self, session: &Session, has_started_slaves: bool) {
+    pub(crate) async fn test(&mut self, session: &Session, has_started_slaves: bool) {
         let (inventory, observed, app) = (self.inventory, self.observed, self.app);
         let tests = self.list.iter_mut().map(|connection| async move {
             let node = app.slave(connection.slave);
@@ -104,7 +104,7 @@ impl<'a> Connections<'a> {
     }
 
     /// Prints the connections. Without `-o`, a pipe gets only the URLs.
-    pub fn print(&self, session: &Session) {
+    pub(crate) fn print(&self, session: &Session) {
         if session.settings.output.is_some() {
             let columns = ["host", "slave", "url", "ca file", "test", "reason"];
             session.show_if_requested(&Listing::of(&columns, &self.list));
@@ -152,7 +152,7 @@ impl<'a> Connections<'a> {
     }
 
     /// Fails if any test has failed.
-    pub fn require_success(&self, verb: &str) -> Result<(), CommandError> {
+    pub(crate) fn require_success(&self, verb: &str) -> Result<(), CommandError> {
         let failures = Vec::from_iter(self.list.iter().filter_map(|connection| match &connection.result {
             TestResult::Failed(reason) => Some(format!("{}: {reason}", connection.host)),
             _ => None,

@@ -32,7 +32,7 @@ use crate::ui::{Format, Listing};
 
 /// The safety rules that the operator has waived.
 #[derive(Clone, Copy)]
-pub struct Options {
+pub(crate) struct Options {
     pub allow_silent: bool,
     pub allow_no_tolerance: bool,
 }
@@ -45,7 +45,7 @@ struct PairPassword {
     password: String,
 }
 
-pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, path: &Path, options: Options) -> Result<(), CommandError> {
     let mut logins = NamedLogins::default();
     let (mut spec, text) = read_spec(path, &mut logins)?;
     let located = |spec: &ClusterSpec, inventory: &Inventory, error: EditError| {

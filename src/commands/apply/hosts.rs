@@ -17,7 +17,7 @@ const NAMES_MAX: usize = 100_000;
 
 /// The logins that a description has in its names, such as `admin@db1`.
 #[derive(Default)]
-pub struct NamedLogins {
+pub(crate) struct NamedLogins {
     logins: BTreeMap<HostAddress, HostSettings>,
     /// The number of names so far.
     count: usize,
@@ -25,7 +25,7 @@ pub struct NamedLogins {
 
 impl NamedLogins {
     /// Expands a range, and takes the login out of each name. An invalid word stays for the parser to report.
-    pub fn plain_names(&mut self, word: &str) -> Option<Vec<String>> {
+    pub(crate) fn plain_names(&mut self, word: &str) -> Option<Vec<String>> {
         let words = (self.count < NAMES_MAX).then(|| host_range::expand(&[word.to_owned()]))?.ok()?;
         self.count += words.len();
         let plain = |word: &String| {
@@ -43,7 +43,7 @@ impl NamedLogins {
 }
 
 /// Logs in to the new hosts, and replaces each name in the description with its host's address.
-pub async fn resolve(
+pub(crate) async fn resolve(
     session: &Session,
     spec: &mut ClusterSpec,
     NamedLogins { mut logins, .. }: NamedLogins,

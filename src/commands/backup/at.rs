@@ -30,7 +30,7 @@ use dkc_archive::{
 const MISMATCHES_SHOWN: usize = 20;
 
 /// The options of a command that restores a moment.
-pub struct Wanted<'a> {
+pub(crate) struct Wanted<'a> {
     /// The cluster that gets the records, and whether it is in use.
     pub into: &'a ClusterName,
     pub is_live: bool,
@@ -47,7 +47,7 @@ pub struct Wanted<'a> {
 }
 
 /// The temporary backup.
-pub struct TemporaryBackup {
+pub(crate) struct TemporaryBackup {
     pub name: String,
     place: BackupLocation,
 }
@@ -60,7 +60,7 @@ impl TemporaryBackup {
     }
 
     /// Deletes the backup, unless a restore that has started may need it to resume.
-    pub fn discard(self, session: &Session, is_restored: bool) {
+    pub(crate) fn discard(self, session: &Session, is_restored: bool) {
         let past = crate::execution::operation::past(&session.store.journal_dir());
         let unfinished = past.iter().filter(|past| past.done.len() < past.plan.steps.len());
         let is_started = unfinished.flat_map(|past| &past.plan.steps).any(|step| {
@@ -90,7 +90,7 @@ fn backup_read_by(action: &ClusterAction) -> Option<&Restoration> {
     }
 }
 
-pub fn compute(
+pub(crate) fn compute(
     session: &Session,
     args: &Wanted<'_>,
     moment: Moment,

@@ -147,7 +147,7 @@ impl EncryptTo {
     }
 }
 
-pub async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
     let mut attempt = 1;
     while let Err(error) = create(session, &args).await {
         args.retry.pause_after(session, attempt, error).await?;
@@ -205,7 +205,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
 
 /// Returns the recipients from `--encrypt-to`. Without that option or `--unencrypted`, they come from
 /// [`RECIPIENTS_FILE`], if it exists.
-pub fn recipients(session: &Session, options: &SharedBackupArgs) -> Result<Vec<String>, CommandError> {
+pub(crate) fn recipients(session: &Session, options: &SharedBackupArgs) -> Result<Vec<String>, CommandError> {
     let default = session.store.dir().join(RECIPIENTS_FILE);
     if options.encrypt_to.is_empty() && !options.unencrypted && default.symlink_metadata().is_ok() {
         EncryptTo::recipients(&[EncryptTo::File(default)])
@@ -270,14 +270,17 @@ pub(crate) fn require_encryption_choice(
 }
 
 /// Returns the recipients of a backup that another command makes.
-pub fn default_recipients(session: &Session, cluster: &ClusterName) -> Result<Vec<String>, CommandError> {
+pub(crate) fn default_recipients(
+    session: &Session,
+    cluster: &ClusterName,
+) -> Result<Vec<String>, CommandError> {
     let options =
         SharedBackupArgs { to: None, encrypt_to: Vec::new(), unencrypted: false, incremental: false };
     recipients_of_cluster(session, cluster, &options)
 }
 
 /// Returns the location of a new backup called `name`, as a string for a plan. Fails if the name is taken.
-pub fn new_backup_location(
+pub(crate) fn new_backup_location(
     session: &Session,
     to: Option<&BackupLocation>,
     name: &str,
@@ -308,7 +311,7 @@ fn default_name_in(
     Ok(archive::check_name(&format!("{name}-{}", short_id(id))).unwrap_or(name))
 }
 
-pub fn default_name(cluster: &ClusterName) -> Result<String, CommandError> {
+pub(crate) fn default_name(cluster: &ClusterName) -> Result<String, CommandError> {
     let now = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
     archive::check_name(&format!("{cluster}-{now}"))
         .map_err(|reason| CommandError::usage(reason).next("add --backup NAME"))

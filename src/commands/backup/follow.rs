@@ -58,7 +58,7 @@ pub struct FollowArgs {
     units: UnitsArg,
 }
 
-pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let (service, inventory) = (format!("dkc-follow-{cluster}.service"), absolute_text(session.store.dir())?);
     if args.uninstall {

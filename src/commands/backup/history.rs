@@ -12,7 +12,7 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The history to which a chain of segments belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-pub struct ChainHistory {
+pub(crate) struct ChainHistory {
     pub chain: u32,
     /// `None` if the chain's markers named no history.
     pub history: Option<FeedHistoryId>,
@@ -20,12 +20,12 @@ pub struct ChainHistory {
 
 impl ChainHistory {
     /// Returns `None` if the file is missing or is not valid JSON. A damaged file must not stop the backup.
-    pub fn read(store: &dyn Store) -> Result<Option<ChainHistory>, ArchiveError> {
+    pub(crate) fn read(store: &dyn Store) -> Result<Option<ChainHistory>, ArchiveError> {
         Ok(read_small(store, FILE, FILE_BYTES_MAX)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
     }
 }
 
 /// Removes the file if it exists.
-pub fn remove(store: &dyn Store) -> Result<(), ArchiveError> {
+pub(crate) fn remove(store: &dyn Store) -> Result<(), ArchiveError> {
     if store.names()?.iter().any(|name| name == FILE) { store.remove(FILE) } else { Ok(()) }
 }

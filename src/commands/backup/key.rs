@@ -28,7 +28,7 @@ struct NewKeyOutput {
     identity: String,
 }
 
-pub fn run(session: &Session, args: &KeyArgs) -> Result<(), CommandError> {
+pub(crate) fn run(session: &Session, args: &KeyArgs) -> Result<(), CommandError> {
     if session.settings.dry_run {
         session.ui.say(&format!("would write a new key into {}", args.file.display()));
         return Ok(());

@@ -27,7 +27,7 @@ const ABANDONED_AFTER_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Says whose backup a command means.
 #[derive(Debug, Clone, Copy)]
-pub enum Whose<'a> {
+pub(crate) enum Whose<'a> {
     /// The command names no cluster.
     Unnamed,
     /// Only a backup of this cluster will do.
@@ -37,7 +37,7 @@ pub enum Whose<'a> {
 }
 
 /// Returns the real name of the backup `name` in the place `from`, and prints it if it differs.
-pub fn real_name(
+pub(crate) fn real_name(
     session: &Session,
     name: &str,
     from: Option<&BackupLocation>,

@@ -12,7 +12,11 @@ use dkc_inventory::model::Overrides;
 const VALUE_MAX: &str = "value_max_bytes";
 
 /// Lists the recorded parameters that have another value in the target cluster, and says how to set them.
-pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &ClusterName) -> Vec<String> {
+pub(crate) fn differences(
+    recorded: Option<&Overrides>,
+    target: &Parameters,
+    cluster: &ClusterName,
+) -> Vec<String> {
     let Some(recorded) = recorded else {
         return vec![format!(
             "this backup does not record parameters: check that {cluster} has the quotas and limits that you need"

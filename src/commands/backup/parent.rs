@@ -10,7 +10,7 @@ use dkc_archive::{self as archive, Backup, BackupLocation, Manifest};
 
 /// Returns the name of the parent: `named` if given, otherwise the newest suitable backup, or `None` if there
 /// is none. Fails if `named` is not suitable.
-pub fn choose(
+pub(crate) fn choose(
     session: &Session,
     to: Option<&BackupLocation>,
     cluster: &ClusterName,

@@ -29,25 +29,25 @@ pub(crate) struct RememberedPlace {
 }
 
 impl RememberedPlace {
-    pub fn is_own(&self, manifest: &Manifest) -> bool {
+    pub(crate) fn is_own(&self, manifest: &Manifest) -> bool {
         self.users.iter().any(|user| user.id == manifest.cluster_id)
     }
 
     /// Lists the backups of the place's users, and the unreadable backups.
-    pub fn backups(&self) -> Result<Vec<BackupEntry>, ArchiveError> {
+    pub(crate) fn backups(&self) -> Result<Vec<BackupEntry>, ArchiveError> {
         let mut found = archive::list(&self.location)?;
         found.retain(|(_, read)| read.as_ref().ok().is_none_or(|manifest| self.is_own(manifest)));
         Ok(found)
     }
 
     /// Returns the users that have a continuous backup here.
-    pub fn followed_clusters(&self) -> Result<Vec<ClusterName>, ArchiveError> {
+    pub(crate) fn followed_clusters(&self) -> Result<Vec<ClusterName>, ArchiveError> {
         let mut followed = continuous::followed_clusters(&self.location)?;
         followed.retain(|name| self.users.iter().any(|user| user.name == *name));
         Ok(followed)
     }
 
-    pub fn warn_skipped(&self, session: &Session, reason: &str) {
+    pub(crate) fn warn_skipped(&self, session: &Session, reason: &str) {
         session.ui.warn(&format!("the backups in {} are skipped: {reason}", self.location));
     }
 }

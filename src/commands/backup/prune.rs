@@ -34,7 +34,7 @@ use dkc_archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
 use dkc_archive::{self as archive, ArchiveError, BackupEntry, BackupLocation, Manifest};
 
 /// The word that `--confirm` expects. It is fixed so that a timer can pass it.
-pub const CONFIRM: &str = "prune";
+pub(crate) const CONFIRM: &str = "prune";
 
 #[derive(Debug, clap::Args)]
 #[command(

@@ -3,7 +3,7 @@
 //! inventory and permissions.
 
 pub(super) mod trial;
-pub mod units;
+pub(crate) mod units;
 
 use std::process::Command as Process;
 use std::{fs, io};
@@ -99,7 +99,7 @@ fn parse_every(word: &str) -> Result<String, String> {
     }
 }
 
-pub async fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
     match &args.command {
         Some(Command::List { units }) => list(session, &Units::from_arg(session, units)?),
         Some(Command::Remove { of, units }) => remove(session, &Units::from_arg(session, units)?, &of.name),

@@ -22,7 +22,7 @@ use dkc_archive::twins::{BackupTwins, Moves};
 use dkc_archive::{self as archive, Backup, BackupLocation, Chunk, RecordCounts, Selection};
 
 /// A backup and the selection of its records, as given on the command line.
-pub struct Source<'a> {
+pub(crate) struct Source<'a> {
     pub backup: &'a str,
     pub from: Option<&'a BackupLocation>,
     pub key: &'a IdentityArgs,
@@ -30,7 +30,7 @@ pub struct Source<'a> {
 }
 
 /// A backup that has the requested namespace and, if it is encrypted, has been unlocked.
-pub struct OpenedBackup<'a> {
+pub(crate) struct OpenedBackup<'a> {
     source: Source<'a>,
     backup: Backup,
     twins: BackupTwins,
@@ -40,7 +40,7 @@ pub struct OpenedBackup<'a> {
 }
 
 /// A backup that was read completely and fits the target cluster.
-pub struct CheckedBackup {
+pub(crate) struct CheckedBackup {
     pub records: Restoration,
     /// Lines for the plan about the parameters of the two clusters.
     pub notes: Vec<String>,
@@ -51,7 +51,7 @@ pub struct CheckedBackup {
 impl<'a> Source<'a> {
     /// Opens the backup and runs the checks that need no records: the namespace must exist and the key must
     /// fit.
-    pub fn open(self, session: &Session) -> Result<OpenedBackup<'a>, CommandError> {
+    pub(crate) fn open(self, session: &Session) -> Result<OpenedBackup<'a>, CommandError> {
         self.open_following(session, Moves::default())
     }
 
@@ -118,7 +118,7 @@ pub(crate) fn refuse_other_databases(
 }
 
 impl OpenedBackup<'_> {
-    pub fn backup(&self) -> &Backup {
+    pub(crate) fn backup(&self) -> &Backup {
         &self.backup
     }
 
@@ -144,7 +144,7 @@ impl OpenedBackup<'_> {
 
     /// Like [`Self::check_files`], and also refuses prefixes that select no record, and an empty backup of
     /// a cluster that has a backup with records.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         session: &Session,
         inventory: &Inventory,
@@ -195,7 +195,7 @@ impl OpenedBackup<'_> {
     }
 
     /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.
-    pub fn check_files(
+    pub(crate) fn check_files(
         &self,
         session: &Session,
         inventory: &Inventory,

@@ -30,7 +30,7 @@ pub struct UnitsArg {
 
 /// The directory of the unit files, and the systemd instance (system or user) that reads it.
 #[derive(Clone)]
-pub struct Units {
+pub(crate) struct Units {
     pub directory: PathBuf,
     pub is_of_system: bool,
     /// Whether dkc calls `systemctl`. False with `--units`, and in a playground.
@@ -38,7 +38,7 @@ pub struct Units {
 }
 
 impl Units {
-    pub fn from_arg(session: &Session, arg: &UnitsArg) -> Result<Units, CommandError> {
+    pub(crate) fn from_arg(session: &Session, arg: &UnitsArg) -> Result<Units, CommandError> {
         let is_of_system = nix::unistd::geteuid().is_root();
         // An enabled unit would outlive a playground, and could replace the unit of a real cluster.
         let in_playground = || Some(playground::find(&session.inventory().ok()?)?.1.join("units"));
@@ -60,12 +60,12 @@ impl Units {
         Ok(Units { directory, is_of_system, is_enabled: chosen.is_none() })
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 
     /// Reads a unit file. Returns `None` if it does not exist.
-    pub fn read(&self, name: &str) -> Result<Option<String>, CommandError> {
+    pub(crate) fn read(&self, name: &str) -> Result<Option<String>, CommandError> {
         let path = self.path(name);
         durable_file::if_exists(fs::read_to_string(&path)).map_err(|error| file_error("read", &path, &error))
     }
@@ -114,7 +114,7 @@ impl Units {
     }
 
     /// Writes the unit files in this order.
-    pub fn write(&self, files: &[(&str, String)]) -> Result<(), CommandError> {
+    pub(crate) fn write(&self, files: &[(&str, String)]) -> Result<(), CommandError> {
         fs::create_dir_all(&self.directory).map_err(|error| file_error("create", &self.directory, &error))?;
         files.iter().try_for_each(|(name, text)| {
             let path = self.path(name);
@@ -124,7 +124,7 @@ impl Units {
     }
 
     /// Enables a unit. It is restarted, because a running unit would keep its old settings.
-    pub fn enable(&self, name: &str) -> Result<(), CommandError> {
+    pub(crate) fn enable(&self, name: &str) -> Result<(), CommandError> {
         let commands = [&["daemon-reload"][..], &["enable", name], &["restart", name]];
         commands.iter().try_for_each(|args| self.systemctl(args)).map_err(|error| {
             error.now("the units are written, but not enabled").next(format!("systemctl enable --now {name}"))
@@ -132,7 +132,7 @@ impl Units {
     }
 
     /// Disables the first unit, and removes the files of all.
-    pub fn remove(&self, names: &[&str]) -> Result<(), CommandError> {
+    pub(crate) fn remove(&self, names: &[&str]) -> Result<(), CommandError> {
         let disabled = if self.is_enabled { self.systemctl(&["disable", "--now", names[0]]) } else { Ok(()) };
         for path in names.iter().map(|name| self.path(name)) {
             durable_file::if_exists(fs::remove_file(&path))
@@ -163,6 +163,6 @@ impl Units {
     }
 }
 
-pub fn file_error(action: &str, path: &Path, error: &io::Error) -> CommandError {
+pub(crate) fn file_error(action: &str, path: &Path, error: &io::Error) -> CommandError {
     CommandError::new(&codes::SCHEDULE, format!("cannot {action} {}: {error}", path.display()))
 }

@@ -21,13 +21,13 @@ use dkc_archive::seal::Identities;
 use dkc_archive::{self as archive, ArchiveError, BackupEntry, BackupLocation, Manifest};
 
 /// The number of damaged files that an error names.
-pub const DAMAGE_SHOWN: usize = 10;
+pub(crate) const DAMAGE_SHOWN: usize = 10;
 /// The number of holes that the description of a window names.
 const HOLES_SHOWN: usize = 3;
 
 /// Returns the runs of a cluster's continuous backup, oldest first, and warns of the damaged segments that
 /// they leave out. `backups` are those in `place`.
-pub fn readable_runs(
+pub(crate) fn readable_runs(
     session: &Session,
     place: &BackupLocation,
     cluster: &ClusterName,
@@ -41,7 +41,7 @@ pub fn readable_runs(
 }
 
 /// Like [`readable_runs`], with only the bases that have all their files.
-pub fn runs(
+pub(crate) fn runs(
     session: &Session,
     place: &BackupLocation,
     cluster: &ClusterName,
@@ -53,25 +53,25 @@ pub fn runs(
 }
 
 /// Returns the cluster whose continuous backup has the directory `name` in this location, if there is one.
-pub fn cluster_of(place: &BackupLocation, name: &str) -> Result<Option<ClusterName>, CommandError> {
+pub(crate) fn cluster_of(place: &BackupLocation, name: &str) -> Result<Option<ClusterName>, CommandError> {
     let Some(cluster) = continuous::cluster_of_directory(name) else { return Ok(None) };
     let followed = continuous::followed_clusters(place)?;
     Ok(followed.contains(&cluster).then_some(cluster))
 }
 
 /// Returns the id of the inventory's cluster with this name. Backups must be usable without an inventory.
-pub fn registered_id(session: &Session, cluster: &ClusterName) -> Option<ClusterId> {
+pub(crate) fn registered_id(session: &Session, cluster: &ClusterName) -> Option<ClusterId> {
     session.inventory().ok()?.clusters.get(cluster).map(|known| known.id)
 }
 
 /// Describes the moments of a window.
-pub fn describe(window: &RestoreWindow) -> String {
+pub(crate) fn describe(window: &RestoreWindow) -> String {
     let (from, to) = (moment::text(window.from_ms), moment::text(window.to_ms));
     format!("any moment from {from} to {to}{}", describe_holes(window))
 }
 
 /// Describes the newest holes of a window. The text is empty if there are none.
-pub fn describe_holes(window: &RestoreWindow) -> String {
+pub(crate) fn describe_holes(window: &RestoreWindow) -> String {
     let (earlier, shown) = window.holes.split_at(window.holes.len().saturating_sub(HOLES_SHOWN));
     let text = |hole: &Hole| {
         format!("between {} and {} ({})", moment::text(hole.from_ms), moment::text(hole.to_ms), hole.cause)
@@ -83,7 +83,7 @@ pub fn describe_holes(window: &RestoreWindow) -> String {
 
 /// A row of `backup list` for a continuous backup.
 #[derive(Default)]
-pub struct Row {
+pub(crate) struct Row {
     pub cluster_id: Option<ClusterId>,
     /// The time of the last marker.
     pub time_ms: Option<u64>,
@@ -94,7 +94,7 @@ pub struct Row {
 
 /// The first and the last moment that a run can restore, and the periods between them that it cannot.
 #[derive(Serialize)]
-pub struct Window {
+pub(crate) struct Window {
     from: String,
     to: String,
     holes: Vec<ListedHole>,
@@ -108,7 +108,7 @@ struct ListedHole {
 }
 
 /// Returns a row for each window, and one for each cluster of this name whose newest changes have no base.
-pub fn rows(
+pub(crate) fn rows(
     session: &Session,
     place: &BackupLocation,
     cluster: &ClusterName,
@@ -138,13 +138,13 @@ pub fn rows(
 }
 
 /// Describes a run that has no base.
-pub fn describe_run_without_base(run: &Run) -> String {
+pub(crate) fn describe_run_without_base(run: &Run) -> String {
     let (from, to) = (moment::text(run.segments[0].from_ms), moment::text(run.end.time_ms));
     format!("the changes from {from} to {to} have no base backup, and cannot be restored")
 }
 
 /// Warns if the place has changes that follow this backup. A restore must not depend on reading them.
-pub fn warn_of_later_changes(session: &Session, place: &BackupLocation, base: &Manifest) {
+pub(crate) fn warn_of_later_changes(session: &Session, place: &BackupLocation, base: &Manifest) {
     let list = || list_segments(&*place.join(&directory_name(&base.cluster)).open()?);
     let is_later = |name: &SegmentName| !name.is_idle && name.to_ms > base.taken_at_ms;
     if super::is_left_by_restore(base) || !list().is_ok_and(|all| all.iter().any(is_later)) {
@@ -165,7 +165,12 @@ pub fn warn_of_later_changes(session: &Session, place: &BackupLocation, base: &M
 }
 
 /// Warns if deleting a backup of this cluster would shorten a window.
-pub fn warn_if_first_base(session: &Session, place: &BackupLocation, cluster: &ClusterName, name: &str) {
+pub(crate) fn warn_if_first_base(
+    session: &Session,
+    place: &BackupLocation,
+    cluster: &ClusterName,
+    name: &str,
+) {
     let backups = archive::list(place).unwrap_or_default();
     for run in runs(session, place, cluster, &backups).unwrap_or_default() {
         if run.bases.first().is_some_and(|(first, _)| first == name) {
@@ -177,7 +182,7 @@ pub fn warn_if_first_base(session: &Session, place: &BackupLocation, cluster: &C
 }
 
 /// Reads all segments in a directory, and fails if any is damaged or missing. `place` has the bases.
-pub fn verify(
+pub(crate) fn verify(
     session: &Session,
     place: &BackupLocation,
     cluster: &ClusterName,
@@ -242,7 +247,7 @@ fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Res
 
 /// Deletes the segments of one cluster from a directory that namesakes may share: those of the inventory's
 /// cluster if it has any, and otherwise those of the cluster whose changes end first. Other files stay.
-pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
+pub(crate) fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
     let store = place.open()?;
     let all = list_segments(&*store)?;
     let runs = continuous::runs_of_listing(&*store, all.clone(), &[])?;
@@ -283,7 +288,7 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
 }
 
 /// Removes segments, oldest first, so that an interruption leaves a shorter window and not a broken one.
-pub fn remove_segments(
+pub(crate) fn remove_segments(
     session: &Session,
     place: &BackupLocation,
     names: &[SegmentName],
@@ -302,7 +307,7 @@ pub fn remove_segments(
 
 /// The effect of `backup prune` on a continuous backup.
 #[derive(Default)]
-pub struct PruneEffect {
+pub(crate) struct PruneEffect {
     /// The backups with which the remaining windows start.
     pub first_bases: Vec<String>,
     /// The segments that no remaining window needs, oldest first.
@@ -311,7 +316,7 @@ pub struct PruneEffect {
 
 /// Keeps every moment within `span` before the newest one. Without a span, it keeps all windows whole.
 /// `listed` must contain every segment in the directory, even a segment that no run can use.
-pub fn prune(runs: &[Run], listed: &[SegmentName], span: Option<Duration>) -> PruneEffect {
+pub(crate) fn prune(runs: &[Run], listed: &[SegmentName], span: Option<Duration>) -> PruneEffect {
     let newest_ms = runs.iter().filter_map(Run::window).map(|(_, to_ms)| to_ms).max().unwrap_or(0);
     let from_ms =
         span.map_or(0, |span| newest_ms.saturating_sub(span.as_millis().try_into().unwrap_or(u64::MAX)));

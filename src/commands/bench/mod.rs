@@ -129,7 +129,7 @@ struct Row<'a> {
     figures: &'a Figures,
 }
 
-pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     args.remove |= !args.keep && !args.fill;
     let place = match &args.address {
         Some(address) => {

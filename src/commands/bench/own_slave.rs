@@ -52,7 +52,7 @@ impl Drop for Directory {
 }
 
 impl OwnSlave {
-    pub async fn start(session: &Session, name: &ClusterName) -> Result<OwnSlave, CommandError> {
+    pub(crate) async fn start(session: &Session, name: &ClusterName) -> Result<OwnSlave, CommandError> {
         let base_error =
             || bench_error(format!("bench of {name} through a temporary slave")).now("no request was sent");
         let inventory = session.inventory()?;
@@ -132,7 +132,7 @@ impl OwnSlave {
     }
 
     /// Stops the process and removes its directory.
-    pub async fn end(mut self) {
+    pub(crate) async fn end(mut self) {
         if let Some(pid) = self.process.id() {
             // The process may have just exited.
             let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);

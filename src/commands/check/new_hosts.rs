@@ -22,7 +22,7 @@ use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::World;
 use crate::words::target::{Kind, Resolver, SelectorMatches};
 
-pub struct UnregisteredHosts {
+pub(crate) struct UnregisteredHosts {
     /// The hosts that did not let dkc in.
     silent: BTreeMap<HostAddress, HostView>,
     logins: BTreeMap<HostAddress, Host>,
@@ -32,7 +32,7 @@ pub struct UnregisteredHosts {
 }
 
 impl UnregisteredHosts {
-    pub fn none(session: &Session) -> UnregisteredHosts {
+    pub(crate) fn none(session: &Session) -> UnregisteredHosts {
         let world = World::new(Arc::new(session.ui.clone()));
         UnregisteredHosts {
             silent: BTreeMap::new(),
@@ -43,7 +43,7 @@ impl UnregisteredHosts {
     }
 
     /// Logs in to the new hosts among `words` and `listed`, and returns the selectors of all others.
-    pub async fn take(
+    pub(crate) async fn take(
         &mut self,
         session: &Session,
         words: &[String],
@@ -87,17 +87,17 @@ impl UnregisteredHosts {
         Ok(others)
     }
 
-    pub fn addresses(&self) -> BTreeSet<HostAddress> {
+    pub(crate) fn addresses(&self) -> BTreeSet<HostAddress> {
         self.logins.keys().cloned().gather()
     }
 
     /// Returns the connections through which to reach a new or registered host.
-    pub fn world_of<'a>(&'a self, session: &'a Session, host: &HostAddress) -> &'a World {
+    pub(crate) fn world_of<'a>(&'a self, session: &'a Session, host: &HostAddress) -> &'a World {
         if self.logins.contains_key(host) { &self.world } else { &session.world }
     }
 
     /// Adds the hosts to this copy of the inventory, and observes them.
-    pub async fn observe(&self, inventory: &mut Inventory, mut scope: Scope) -> ObservedState {
+    pub(crate) async fn observe(&self, inventory: &mut Inventory, mut scope: Scope) -> ObservedState {
         inventory.hosts.extend(self.logins.clone());
         scope.hosts.retain(|host| !self.silent.contains_key(host));
         let mut observed = observe::observe(&self.world, inventory, &scope).await;
@@ -106,7 +106,7 @@ impl UnregisteredHosts {
     }
 
     /// Replaces the advice about logins and host keys, whose commands work only for registered hosts.
-    pub fn adjust(&self, findings: &mut [Finding], observed: &ObservedState) {
+    pub(crate) fn adjust(&self, findings: &mut [Finding], observed: &ObservedState) {
         for finding in findings {
             let host = &finding.host;
             let Some(login) = self.logins.get(host) else { continue };
@@ -130,7 +130,11 @@ impl UnregisteredHosts {
 
     /// Closes the connections. Fails with a suggestion if a host that resembles a registered name did not
     /// answer. The name alone proves no mistake, because `h8` resembles `h1` too.
-    pub async fn finish(self, session: &Session, observed: &ObservedState) -> Result<(), CommandError> {
+    pub(crate) async fn finish(
+        self,
+        session: &Session,
+        observed: &ObservedState,
+    ) -> Result<(), CommandError> {
         self.world.close().await;
         for (host, error) in self.misspellings {
             if let Some(HostView::Silent { kind, message }) = observed.hosts.get(&host)

@@ -20,7 +20,7 @@ use crate::execution::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
 
 /// Maximum number of earlier values per key. Each is stored in full.
-pub const HISTORY_MAX: u64 = 1000;
+pub(crate) const HISTORY_MAX: u64 = 1000;
 /// Maximum number of attempts when concurrent writes keep changing the key.
 const ATTEMPTS_MAX: u32 = 100;
 
@@ -47,7 +47,7 @@ struct Attributes<'k> {
 }
 
 /// Runs `data attr`.
-pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<(), CommandError> {
+pub(crate) async fn print(session: &Session, server: &mut Server, key: &str) -> Result<(), CommandError> {
     let commands = vec![
         resp_args(&["TYPE", key]),
         resp_args(&["PEXPIRETIME", key]),
@@ -101,7 +101,7 @@ fn time_of(ms: u64) -> String {
 
 /// Runs `data set --history`. Pushes the replaced value onto the history, and trims the history to the latest
 /// `kept` values.
-pub async fn set_with_history(
+pub(crate) async fn set_with_history(
     server: &mut Server,
     key: &str,
     value: Vec<u8>,
@@ -134,7 +134,7 @@ pub async fn set_with_history(
 }
 
 /// Runs `data history`.
-pub async fn print_history(
+pub(crate) async fn print_history(
     session: &Session,
     server: &mut Server,
     key: &str,

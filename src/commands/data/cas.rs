@@ -117,7 +117,7 @@ impl CasCommand {
     }
 }
 
-pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     let width = args.width;
     let (key, number) = match &args.command {
         CasCommand::Get { key } => return read_and_print(session, server, key, width).await,

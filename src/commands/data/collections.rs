@@ -13,7 +13,7 @@ use crate::execution::session::Session;
 use crate::ui::{Format, Listing, in_one_line, numbers};
 
 /// The most elements that `data print` shows. One reply must hold them.
-pub const ELEMENTS_MAX: i64 = 100_000;
+pub(crate) const ELEMENTS_MAX: i64 = 100_000;
 const SCREEN_ELEMENTS: u32 = 100;
 
 /// One element. Which parts it has depends on the type.
@@ -25,7 +25,7 @@ struct Element {
 }
 
 /// Returns the command that counts the elements of a type.
-pub fn length_command(kind: Kind) -> &'static str {
+pub(crate) fn length_command(kind: Kind) -> &'static str {
     match kind {
         Kind::List => "LLEN",
         Kind::Hash => "HLEN",
@@ -36,7 +36,7 @@ pub fn length_command(kind: Kind) -> &'static str {
 }
 
 /// Runs `data print` for a key that is not a string.
-pub async fn print(
+pub(crate) async fn print(
     session: &Session,
     server: &mut Server,
     key: &str,

@@ -10,13 +10,13 @@ use super::{reply_integer, resp_args};
 use crate::errors::{CommandError, codes};
 
 /// Returns the name of the set that holds the names of the key's sub-keys.
-pub fn sub_keys(key: &str) -> Result<Bytes, CommandError> {
+pub(crate) fn sub_keys(key: &str) -> Result<Bytes, CommandError> {
     companion_key(key, "subkeys")
 }
 
 /// Returns the name of the list that holds the key's earlier values, latest first. Each takes two elements:
 /// the time when it was written, then the value.
-pub fn history(key: &str) -> Result<Bytes, CommandError> {
+pub(crate) fn history(key: &str) -> Result<Bytes, CommandError> {
     companion_key(key, "history")
 }
 
@@ -28,13 +28,13 @@ fn companion_key(key: &str, kind: &str) -> Result<Bytes, CommandError> {
 }
 
 /// Removes a key and its companions in one log entry. Returns false if none of them existed.
-pub async fn remove_key(server: &mut Server, key: &str) -> Result<bool, CommandError> {
+pub(crate) async fn remove_key(server: &mut Server, key: &str) -> Result<bool, CommandError> {
     let line = [resp_args(&["DEL"]), with_companions(key)].concat();
     Ok(reply_integer(key, server.run(line).await?)? > 0)
 }
 
 /// Returns the names of the key and its companions.
-pub fn with_companions(key: &str) -> Vec<Bytes> {
+pub(crate) fn with_companions(key: &str) -> Vec<Bytes> {
     let companions = [sub_keys(key), history(key)];
     std::iter::once(Bytes::from(key.to_owned())).chain(companions.into_iter().flatten()).collect()
 }

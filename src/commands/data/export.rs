@@ -46,7 +46,7 @@ pub struct Args {
 }
 
 impl Args {
-    pub fn is_to_file(&self) -> bool {
+    pub(crate) fn is_to_file(&self) -> bool {
         self.to.is_some()
     }
 }
@@ -79,7 +79,7 @@ impl ExportFormat {
     }
 }
 
-pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     server.follow_twin(session).await?;
     if let Some(number) = args.database {
         if args.format.rdb_audience().is_some() {

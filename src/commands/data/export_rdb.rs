@@ -13,7 +13,7 @@ use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
 use crate::ui::numbers;
 
-pub async fn run(
+pub(crate) async fn run(
     session: &Session,
     server: &mut Server,
     mut export: RdbExport,

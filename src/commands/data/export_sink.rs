@@ -15,7 +15,7 @@ use crate::ui::numbers;
 const FILE_MODE: u32 = 0o600;
 
 /// Fails if records have lost memcached's client flags, without which clients misread their values.
-pub fn check_flags(records: u64) -> Result<(), CommandError> {
+pub(crate) fn check_flags(records: u64) -> Result<(), CommandError> {
     if records == 0 {
         return Ok(());
     }
@@ -29,13 +29,13 @@ pub fn check_flags(records: u64) -> Result<(), CommandError> {
 }
 
 /// The destination of an export. A file gets its final name only when it is complete and synced.
-pub enum Sink<'s> {
+pub(crate) enum Sink<'s> {
     Output(&'s Session),
     File { file: BufWriter<File>, part: PartFile, path: PathBuf },
 }
 
 impl Sink<'_> {
-    pub fn open<'s>(session: &'s Session, path: Option<&Path>) -> Result<Sink<'s>, CommandError> {
+    pub(crate) fn open<'s>(session: &'s Session, path: Option<&Path>) -> Result<Sink<'s>, CommandError> {
         let Some(path) = path else { return Ok(Sink::Output(session)) };
         if path.symlink_metadata().is_ok() {
             let message = format!("{} exists", path.display());
@@ -50,7 +50,7 @@ impl Sink<'_> {
         Ok(Sink::File { file, part: PartFile(part), path: path.into() })
     }
 
-    pub fn write(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
         match self {
             Sink::Output(session) => {
                 session.ui.data_bytes(bytes);
@@ -62,7 +62,7 @@ impl Sink<'_> {
         }
     }
 
-    pub fn finish(self) -> Result<(), CommandError> {
+    pub(crate) fn finish(self) -> Result<(), CommandError> {
         let Sink::File { mut file, part, path } = self else { return Ok(()) };
         let synced = file.flush().and_then(|()| file.get_ref().sync_all());
         synced.map_err(|error| file_error("write", &part.0, &error))?;
@@ -74,7 +74,7 @@ impl Sink<'_> {
 }
 
 /// The temporary `.part` file. It is deleted on drop, whether or not the export succeeded.
-pub struct PartFile(PathBuf);
+pub(crate) struct PartFile(PathBuf);
 
 impl Drop for PartFile {
     fn drop(&mut self) {

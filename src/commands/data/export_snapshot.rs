@@ -18,7 +18,7 @@ use crate::hosts::world::ControlClient;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A consistent snapshot that the servers keep.
-pub struct Snapshot<'s> {
+pub(crate) struct Snapshot<'s> {
     session: &'s Session,
     inventory: Inventory,
     cluster: &'s ClusterName,
@@ -28,7 +28,7 @@ pub struct Snapshot<'s> {
 }
 
 /// Takes a snapshot in which the server's namespace has its data, and releases it after `work`.
-pub async fn with_snapshot<T>(
+pub(crate) async fn with_snapshot<T>(
     session: &Session,
     server: &mut Server,
     work: impl AsyncFnOnce(&mut Snapshot<'_>) -> Result<T, CommandError>,
@@ -56,7 +56,7 @@ pub async fn with_snapshot<T>(
 
 impl Snapshot<'_> {
     /// Passes each page of a namespace to `take`.
-    pub async fn read(
+    pub(crate) async fn read(
         &mut self,
         namespace: &Namespace,
         mut take: impl FnMut(Vec<ExportedRecord>) -> Result<(), CommandError>,
@@ -65,7 +65,10 @@ impl Snapshot<'_> {
     }
 
     /// Returns all records of a small namespace.
-    pub async fn records(&mut self, namespace: &Namespace) -> Result<Vec<ExportedRecord>, CommandError> {
+    pub(crate) async fn records(
+        &mut self,
+        namespace: &Namespace,
+    ) -> Result<Vec<ExportedRecord>, CommandError> {
         let mut all = Vec::new();
         self.read(namespace, |records| {
             all.extend(records);
@@ -75,7 +78,7 @@ impl Snapshot<'_> {
         Ok(all)
     }
 
-    pub async fn has_keys(&mut self, namespace: &Namespace) -> Result<bool, CommandError> {
+    pub(crate) async fn has_keys(&mut self, namespace: &Namespace) -> Result<bool, CommandError> {
         let mut is_empty = true;
         self.read_while(namespace, |records| {
             is_empty = records.is_empty();

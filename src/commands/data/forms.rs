@@ -10,13 +10,13 @@ use crate::words::syntax::{Context, Outline, Owner};
 const SET_OPTIONS: &str = "ex px exat pxat nx xx keepttl ifeq";
 
 /// `data set KEY VALUE` is Redis's command if Redis's options follow.
-pub fn owner_of_set(_: &str, arguments: &[String], _: &Context) -> Owner {
+pub(crate) fn owner_of_set(_: &str, arguments: &[String], _: &Context) -> Owner {
     let is_option = |word: &String| word == "GET" || has(SET_OPTIONS, &word.to_lowercase());
     Owner::redis_if(arguments.iter().skip(2).take(2).any(is_option))
 }
 
 /// `data keys` takes a cluster and a prefix. Only Redis's commands take other patterns, or a cursor.
-pub fn owner_of_keys(name: &str, arguments: &[String], context: &Context) -> Owner {
+pub(crate) fn owner_of_keys(name: &str, arguments: &[String], context: &Context) -> Owner {
     Owner::redis_if(match (name, arguments) {
         ("keys", [pattern]) => prefix_of(pattern).is_none() && !context.resolver().is_cluster(pattern),
         ("scan", [cursor, ..]) => cursor.parse::<u64>().is_ok(),
@@ -25,7 +25,7 @@ pub fn owner_of_keys(name: &str, arguments: &[String], context: &Context) -> Own
 }
 
 /// Without `data`, any pattern goes to a Redis pair, if there is one.
-pub fn owner_of_bare_keys(name: &str, arguments: &[String], context: &Context) -> Owner {
+pub(crate) fn owner_of_bare_keys(name: &str, arguments: &[String], context: &Context) -> Owner {
     let mut pairs = context.inventory.slaves.values().flat_map(|slave| &slave.pairs);
     match arguments {
         [word] if context.resolver().is_full_name(word) => Owner::Dkc,
@@ -35,14 +35,14 @@ pub fn owner_of_bare_keys(name: &str, arguments: &[String], context: &Context) -
 }
 
 /// `data watch` takes no keys.
-pub fn owner_of_watch(_: &str, arguments: &[String], context: &Context) -> Owner {
+pub(crate) fn owner_of_watch(_: &str, arguments: &[String], context: &Context) -> Owner {
     Owner::redis_if(
         arguments.first().is_some_and(|word| arguments.len() > 1 || !context.resolver().is_cluster(word)),
     )
 }
 
 /// Reads `data keys user:*` as a prefix.
-pub fn with_prefix(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
+pub(crate) fn with_prefix(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
     if let Some(prefix) = outline.bare.last().and_then(|word| prefix_of(word)).map(str::to_owned) {
         outline.bare.pop();
         outline.set("prefix", prefix);

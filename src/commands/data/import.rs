@@ -61,7 +61,7 @@ pub struct Args {
     database: Option<u64>,
 }
 
-pub async fn run(
+pub(crate) async fn run(
     session: &mut Session,
     server: &mut Server,
     args: Args,

@@ -15,7 +15,11 @@ use crate::execution::session::Session;
 
 const SCREEN_KEYS: u32 = 1000;
 
-pub async fn remove(session: &Session, server: &mut Server, keys: Vec<String>) -> Result<(), CommandError> {
+pub(crate) async fn remove(
+    session: &Session,
+    server: &mut Server,
+    keys: Vec<String>,
+) -> Result<(), CommandError> {
     let mut missing = Vec::new();
     for key in keys {
         if companion::remove_key(server, &key).await? {
@@ -31,7 +35,7 @@ pub async fn remove(session: &Session, server: &mut Server, keys: Vec<String>) -
     }
 }
 
-pub async fn rename(
+pub(crate) async fn rename(
     session: &Session,
     server: &mut Server,
     (old, new): (&str, &str),
@@ -74,7 +78,11 @@ pub async fn rename(
 }
 
 /// Returns the keys with a prefix. It stops once it has `limit` of them.
-pub async fn with_prefix(server: &mut Server, prefix: Bytes, limit: u32) -> Result<Vec<Bytes>, CommandError> {
+pub(crate) async fn with_prefix(
+    server: &mut Server,
+    prefix: Bytes,
+    limit: u32,
+) -> Result<Vec<Bytes>, CommandError> {
     let mut found = Vec::new();
     let (mut cursor, mut left) = (None, limit);
     while left > 0 {
@@ -94,7 +102,7 @@ pub async fn with_prefix(server: &mut Server, prefix: Bytes, limit: u32) -> Resu
     Ok(found)
 }
 
-pub async fn list(
+pub(crate) async fn list(
     session: &Session,
     server: &mut Server,
     prefix: Option<String>,

@@ -93,7 +93,7 @@ pub struct Args {
 }
 
 /// Returns whether the URL must be kept out of logs. That holds for anything but a plain address.
-pub fn may_have_password(url: &str) -> bool {
+pub(crate) fn may_have_password(url: &str) -> bool {
     !url.contains("://") || !url.parse::<SourceUrl>().is_ok_and(|url| url.password.is_none())
 }
 
@@ -198,7 +198,7 @@ fn loss_warning(keys: &[(Namespace, u64)], is_resuming: bool) -> String {
     }
 }
 
-pub async fn run(session: &mut Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     let client_certificate =
         args.cert_file.clone().map(|chain| (chain.clone(), args.key_file.clone().unwrap_or(chain)));
     let (starts_over, keeps_existing) = (args.start_over, args.keep_existing);

@@ -37,7 +37,7 @@ struct PairRow {
 }
 
 /// Returns the quota of each namespace that has one.
-pub fn quotas(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespace, Quota> {
+pub(crate) fn quotas(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespace, Quota> {
     let parameters = inventory.clusters.get(cluster).and_then(|entry| inventory.parameters_of(entry).ok());
     parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default()
 }
@@ -56,7 +56,7 @@ fn pairs_by_namespace(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<
 }
 
 /// Lists every namespace that has keys, a quota or a pair.
-pub async fn listing(session: &Session, cluster: &ClusterName) -> Result<Listing, CommandError> {
+pub(crate) async fn listing(session: &Session, cluster: &ClusterName) -> Result<Listing, CommandError> {
     let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
     let mut inventory = session.inventory()?;
     // The servers know of moves that the inventory lacks.
@@ -121,7 +121,7 @@ async fn stored_namespaces(
 
 /// Warns that an export has no keys, and names the namespaces that have some. It fails if there are such
 /// namespaces and nothing else knows the exported one, whose name is then probably mistyped.
-pub async fn check_empty_export(
+pub(crate) async fn check_empty_export(
     session: &Session,
     server: &mut Server,
     prefix: &str,
@@ -163,7 +163,7 @@ pub async fn check_empty_export(
 }
 
 /// Refuses a script's command without a namespace if the prompt would use another one.
-pub fn require_same_default(session: &Session, cluster: &ClusterName) -> Result<(), CommandError> {
+pub(crate) fn require_same_default(session: &Session, cluster: &ClusterName) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let (own, other) =
         (session.default_namespace(&inventory, cluster), session.prompt_namespace(&inventory, cluster));
@@ -180,7 +180,7 @@ pub fn require_same_default(session: &Session, cluster: &ClusterName) -> Result<
 }
 
 /// Says which namespace a command searched in vain, and which other namespaces have pairs.
-pub fn note_miss(session: &Session, cluster: &ClusterName, searched: &Namespace) {
+pub(crate) fn note_miss(session: &Session, cluster: &ClusterName, searched: &Namespace) {
     let served =
         session.inventory().map(|inventory| pairs_by_namespace(&inventory, cluster)).unwrap_or_default();
     let similar = served.keys().find(|other| other.as_str() == format!("{{{searched}}}"));

@@ -13,7 +13,7 @@ use crate::execution::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
 
 /// Reports the outcome of a change.
-pub fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), CommandError> {
+pub(crate) fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), CommandError> {
     let shown = quoted(key.as_bytes());
     match reply {
         Reply::Stored { version } => print_done(session, key, "stored", Some(version)),
@@ -41,7 +41,7 @@ pub fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), C
 }
 
 /// Reports a successful change. Nothing goes to standard output unless an output format was requested.
-pub fn print_done(
+pub(crate) fn print_done(
     session: &Session,
     key: &str,
     message: &str,
@@ -55,7 +55,7 @@ pub fn print_done(
     Ok(())
 }
 
-pub fn print_number(session: &Session, key: &str, value: u64) {
+pub(crate) fn print_number(session: &Session, key: &str, value: u64) {
     let listing = Listing::of(&["key", "value"], [serde_json::json!({ "key": key, "value": value })]);
     match session.settings.output {
         Some(_) => session.show(Format::Table, &listing),
@@ -63,7 +63,7 @@ pub fn print_number(session: &Session, key: &str, value: u64) {
     }
 }
 
-pub fn print_keys(session: &Session, keys: &[impl AsRef<[u8]>]) {
+pub(crate) fn print_keys(session: &Session, keys: &[impl AsRef<[u8]>]) {
     let mut listing = Listing::new(&["key"]);
     for key in keys {
         listing.push(vec![in_one_line(key.as_ref())], document(key.as_ref()));
@@ -86,7 +86,7 @@ struct PrintedRecord<'a> {
 }
 
 /// Prints a record as `"key" => "value"`. A missing key is reported in the same form, with exit status 1.
-pub fn print(
+pub(crate) fn print(
     session: &Session,
     key: &str,
     record: Option<Record>,

@@ -14,7 +14,7 @@ use crate::errors::{CommandError, Exit};
 use crate::execution::session::{DataPrompt, Session};
 
 /// Opens a prompt that accepts the subcommands of `data`, and returns when the operator leaves it.
-pub async fn open(
+pub(crate) async fn open(
     session: &mut Session,
     cluster: ClusterName,
     namespace: Namespace,
@@ -35,7 +35,12 @@ pub async fn open(
 
 /// Returns up to `limit` keys with this prefix, for Tab completion at the prompt. On an error or after
 /// `time`, returns the keys found so far.
-pub async fn keys_with_prefix(session: &Session, prefix: &str, limit: usize, time: Duration) -> Vec<String> {
+pub(crate) async fn keys_with_prefix(
+    session: &Session,
+    prefix: &str,
+    limit: usize,
+    time: Duration,
+) -> Vec<String> {
     let until = Instant::now() + time;
     let default_namespace = || {
         let cluster = session.cluster_name(None).ok()?;

@@ -157,7 +157,11 @@ enum Width {
     KeyAndValue = 2,
 }
 
-pub async fn run(session: &Session, server: &mut Server, command: QueueCommand) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    session: &Session,
+    server: &mut Server,
+    command: QueueCommand,
+) -> Result<(), CommandError> {
     match command {
         QueueCommand::Push { queue: name, values, encrypt } => {
             let values =
@@ -172,7 +176,7 @@ pub async fn run(session: &Session, server: &mut Server, command: QueueCommand) 
     }
 }
 
-pub async fn run_key_queue(
+pub(crate) async fn run_key_queue(
     session: &Session,
     server: &mut Server,
     command: KeyQueueCommand,

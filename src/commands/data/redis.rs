@@ -17,7 +17,7 @@ use dkc_resp::Request;
 
 use self::console::{Connection, Replies};
 use self::reply::Reply;
-pub use self::syntax::{remaining_syntax, syntax, syntax_error};
+pub(crate) use self::syntax::{remaining_syntax, syntax, syntax_error};
 use super::server::Server;
 use crate::errors::changes::{self, Change};
 use crate::errors::{CommandError, codes};
@@ -81,7 +81,7 @@ impl Args {
 
 /// Returns the arguments of a command that may be values or passwords. A first key and a subcommand are not.
 /// In an invalid command, every word but a known name may be one.
-pub fn secrets(arguments: &[String]) -> Vec<&str> {
+pub(crate) fn secrets(arguments: &[String]) -> Vec<&str> {
     let args = Args { words: arguments.to_vec() };
     let name = args.name();
     if dkc_resp::request(&args.bytes(), 0).is_err() {
@@ -96,7 +96,7 @@ pub fn secrets(arguments: &[String]) -> Vec<&str> {
 
 /// Returns the prompt's namespace for a script's command without keys, if the script's own has no Redis pair.
 /// A command on keys never moves, because the other lines of the script would not see its keys.
-pub fn namespace_with_pair(
+pub(crate) fn namespace_with_pair(
     session: &Session,
     cluster: &ClusterName,
     args: &Args,
@@ -120,7 +120,7 @@ pub fn namespace_with_pair(
     Ok(Some(other))
 }
 
-pub async fn run(
+pub(crate) async fn run(
     session: &mut Session,
     cluster: &ClusterName,
     namespace: Namespace,

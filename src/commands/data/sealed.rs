@@ -85,11 +85,11 @@ impl DecryptArgs {
 }
 
 /// Returns the name of the value's cipher for `data attr`, or `None` if the value is not encrypted.
-pub fn cipher_of(value: &[u8]) -> Option<&'static str> {
+pub(crate) fn cipher_of(value: &[u8]) -> Option<&'static str> {
     is_sealed(value).then_some("AES-256-GCM, PBKDF2-HMAC-SHA256")
 }
 
-pub fn is_sealed(value: &[u8]) -> bool {
+pub(crate) fn is_sealed(value: &[u8]) -> bool {
     value.starts_with(MAGIC) && value.len() >= HEAD_BYTES + NONCE_LEN + AES_256_GCM.tag_len()
 }
 
@@ -133,7 +133,7 @@ fn random_bytes<const N: usize>() -> Result<[u8; N], CommandError> {
 
 /// Decrypts values. It tries each reading of the operator's passphrase that `passphrase::known`
 /// returns.
-pub struct Opener {
+pub(crate) struct Opener {
     passphrases: Vec<Secret>,
     /// Cache of derived keys, by passphrase index and header (the bytes before the nonce). Values that one
     /// command stored share a header.

@@ -28,7 +28,7 @@ pub(super) use crate::ui::word;
 const DATA_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A connection to a running server. That server routes each request to the key's leader.
-pub struct Server {
+pub(crate) struct Server {
     client: ControlClient,
     pub cluster: ClusterName,
     pub namespace: Namespace,
@@ -40,7 +40,7 @@ pub struct Server {
 
 impl Server {
     /// Connects to the first server of the cluster that answers.
-    pub async fn find(
+    pub(crate) async fn find(
         session: &Session,
         cluster: ClusterName,
         namespace: Namespace,
@@ -75,7 +75,7 @@ impl Server {
 
     /// Adds this cluster and namespace to the `data` commands in an error's advice, so that they work as
     /// printed.
-    pub fn with_scope(&self, mut error: CommandError) -> CommandError {
+    pub(crate) fn with_scope(&self, mut error: CommandError) -> CommandError {
         let mut scope = format!("data -n {} ", self.cluster);
         if self.namespace != Namespace::default() {
             scope += &format!("--namespace {} ", word(self.namespace.as_str()));
@@ -90,11 +90,11 @@ impl Server {
         error.next(Advice::from_iter(lines))
     }
 
-    pub fn key(&self, key: &str) -> Key {
+    pub(crate) fn key(&self, key: &str) -> Key {
         Key { namespace: self.namespace.clone(), bytes: key.to_owned().into() }
     }
 
-    pub async fn request(&mut self, request: DataRequest) -> Result<Reply, CommandError> {
+    pub(crate) async fn request(&mut self, request: DataRequest) -> Result<Reply, CommandError> {
         match self.request_control(&ControlRequest::Data(request), DATA_TIMEOUT).await? {
             ControlReply::Data(reply) => Ok(reply),
             other => Err(CommandError::bug(format!("unexpected reply to a data request: {other:?}"))),
@@ -124,7 +124,7 @@ impl Server {
     }
 
     /// Returns the current number of keys in the namespace.
-    pub async fn count(&mut self) -> Result<u64, CommandError> {
+    pub(crate) async fn count(&mut self) -> Result<u64, CommandError> {
         match self.request(DataRequest::Count { namespace: self.namespace.clone() }).await? {
             Reply::Count { records, .. } => Ok(records),
             other => Err(CommandError::bug(format!("unexpected reply to a count: {other:?}"))),
@@ -132,12 +132,12 @@ impl Server {
     }
 
     /// Reads the record of a string key. Fails if the key holds another type.
-    pub async fn record(&mut self, key: &str) -> Result<Option<Record>, CommandError> {
+    pub(crate) async fn record(&mut self, key: &str) -> Result<Option<Record>, CommandError> {
         self.string_record(key).await?.ok_or_else(|| fault(key, Fault::WrongType))
     }
 
     /// Like [`Server::record`], but returns `None` if the key holds another type.
-    pub async fn string_record(&mut self, key: &str) -> Result<Option<Option<Record>>, CommandError> {
+    pub(crate) async fn string_record(&mut self, key: &str) -> Result<Option<Option<Record>>, CommandError> {
         let get = Command::Read(Read::Get { key: self.key(key) });
         match self.request(DataRequest::Command(get)).await? {
             Reply::Record(record) => Ok(Some(Some(record))),
@@ -149,12 +149,12 @@ impl Server {
 
     /// Returns the version of a key of any type, or 0 if it does not exist. [`Server::run_transaction`] can
     /// watch this version.
-    pub async fn version(&mut self, key: &str) -> Result<u64, CommandError> {
+    pub(crate) async fn version(&mut self, key: &str) -> Result<u64, CommandError> {
         Ok(super::reply_integer(key, self.run(super::resp_args(&[VERSION_WORD, key])).await?)? as u64)
     }
 
     /// Runs one RESP command. A fault in the reply becomes an error.
-    pub async fn run(&mut self, args: Vec<Bytes>) -> Result<Value, CommandError> {
+    pub(crate) async fn run(&mut self, args: Vec<Bytes>) -> Result<Value, CommandError> {
         let key = String::from_utf8_lossy(args.get(1).map_or(&[][..], |key| key)).into_owned();
         let namespace = self.namespace.clone();
         match self.request(DataRequest::Run { namespace, commands: vec![args], watched: None }).await? {
@@ -166,7 +166,7 @@ impl Server {
 
     /// Runs commands on keys of one slot as a transaction. Returns `None`, and runs nothing, if a watched key
     /// has another version.
-    pub async fn run_transaction(
+    pub(crate) async fn run_transaction(
         &mut self,
         commands: Vec<Vec<Bytes>>,
         watched: Vec<(Bytes, u64)>,
@@ -183,7 +183,7 @@ impl Server {
 
     /// Sends a request, and returns the reply even if it reports an error. Do not use the server after a
     /// failure.
-    pub async fn request_unchecked(
+    pub(crate) async fn request_unchecked(
         &mut self,
         request: &ControlRequest,
         timeout: Duration,
@@ -191,7 +191,7 @@ impl Server {
         self.client.ask(request, timeout).await
     }
 
-    pub async fn request_control(
+    pub(crate) async fn request_control(
         &mut self,
         request: &ControlRequest,
         timeout: Duration,
@@ -200,7 +200,7 @@ impl Server {
     }
 
     /// Like [`Self::request_control`]. It may call `meanwhile` while the server works.
-    pub async fn request_while(
+    pub(crate) async fn request_while(
         &mut self,
         request: &ControlRequest,
         timeout: Duration,
@@ -218,7 +218,7 @@ impl Server {
 
 /// Returns how many keys of a namespace have been evicted so far, or `None` if a server does not answer. Each
 /// server reports only the tablets that it leads.
-pub async fn evicted_count(session: &Session, server: &Server) -> Option<u64> {
+pub(crate) async fn evicted_count(session: &Session, server: &Server) -> Option<u64> {
     let Server { cluster, namespace, .. } = server;
     let inventory = &session.inventory().ok()?;
     let nodes = operation::cluster_servers("data", inventory, cluster).ok()?;
@@ -235,7 +235,7 @@ pub async fn evicted_count(session: &Session, server: &Server) -> Option<u64> {
 }
 
 /// Converts a server's error reply into an error.
-pub fn check_reply(cluster: &ClusterName, reply: ControlReply) -> Result<ControlReply, CommandError> {
+pub(crate) fn check_reply(cluster: &ClusterName, reply: ControlReply) -> Result<ControlReply, CommandError> {
     let status = format!("status cluster -n {cluster}");
     match reply {
         ControlReply::Error { message, is_outcome_unknown: true, .. } => {
@@ -271,7 +271,7 @@ fn no_server(cluster: &ClusterName, failures: Vec<String>, is_stopped: bool) -> 
 }
 
 /// Connects to a server's daemon.
-pub async fn open(
+pub(crate) async fn open(
     session: &Session,
     inventory: &Inventory,
     node: &NodeName,
@@ -295,7 +295,7 @@ pub(super) fn refused(message: impl Into<String>) -> CommandError {
 }
 
 /// Converts the fault of an operation on `key` into an error with advice.
-pub fn fault(key: &str, fault_kind: Fault) -> CommandError {
+pub(crate) fn fault(key: &str, fault_kind: Fault) -> CommandError {
     let shown = quoted(key.as_bytes());
     match fault_kind {
         Fault::WrongType => {
@@ -309,7 +309,7 @@ pub fn fault(key: &str, fault_kind: Fault) -> CommandError {
 }
 
 /// Fails with the first fault among the answers to a transaction on `key`.
-pub fn check_answers(key: &str, answers: &[Value]) -> Result<(), CommandError> {
+pub(crate) fn check_answers(key: &str, answers: &[Value]) -> Result<(), CommandError> {
     answers.iter().try_for_each(|value| match value {
         Value::Fault(reason) => Err(fault(key, *reason)),
         _ => Ok(()),

@@ -23,7 +23,7 @@ use crate::ui::{Listing, numbers};
 use crate::words::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 
 /// Maximum number of keys that one recursive print or removal handles.
-pub const TREE_KEYS_MAX: usize = 10_000;
+pub(crate) const TREE_KEYS_MAX: usize = 10_000;
 
 /// Sub-keys of a key
 #[derive(Debug, clap::Subcommand)]
@@ -81,7 +81,11 @@ impl SubCommand {
     }
 }
 
-pub async fn run(session: &Session, server: &mut Server, command: SubCommand) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    session: &Session,
+    server: &mut Server,
+    command: SubCommand,
+) -> Result<(), CommandError> {
     match command {
         SubCommand::Set { parent, key, given, encrypt } => {
             let value = encrypt.seal_all(session, vec![given.read(session)?])?.remove(0);
@@ -151,7 +155,7 @@ async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Re
 }
 
 /// Replaces `old` with `new` in the parent's set of sub-keys. Fails if `old` is not in the set.
-pub async fn rename_below(
+pub(crate) async fn rename_below(
     server: &mut Server,
     parent: &str,
     old: &str,
@@ -181,13 +185,13 @@ struct Branch {
 
 /// The keys of one or more trees, in depth-first pre-order.
 #[derive(Default)]
-pub struct Tree {
+pub(crate) struct Tree {
     branches: Vec<Branch>,
     seen: HashSet<String>,
 }
 
 impl Tree {
-    pub async fn collect(&mut self, server: &mut Server, root: &str) -> Result<(), CommandError> {
+    pub(crate) async fn collect(&mut self, server: &mut Server, root: &str) -> Result<(), CommandError> {
         let mut waiting = vec![(root.to_owned(), 0)];
         while let Some((key, depth)) = waiting.pop() {
             if !self.seen.insert(key.clone()) {
@@ -216,7 +220,7 @@ impl Tree {
 }
 
 /// Prints the root as `"k" => "v"`, then its descendants, indented and prefixed with `+`.
-pub async fn print_tree(
+pub(crate) async fn print_tree(
     session: &Session,
     server: &mut Server,
     root: &str,
@@ -263,7 +267,11 @@ fn print_tree_line(session: &Session, key: &str, depth: usize, label: &str) {
 }
 
 /// Removes keys with all their descendants. Asks for confirmation if that is more than one key.
-pub async fn remove_all(session: &Session, server: &mut Server, keys: &[String]) -> Result<(), CommandError> {
+pub(crate) async fn remove_all(
+    session: &Session,
+    server: &mut Server,
+    keys: &[String],
+) -> Result<(), CommandError> {
     let mut tree = Tree::default();
     for key in keys {
         tree.collect(server, key).await?;

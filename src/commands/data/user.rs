@@ -74,7 +74,7 @@ fn syntax() -> Syntax {
 
 /// Returns whether the rules may add or remove a password or its digest. An invalid rule may be a password
 /// that lacks its `>`.
-pub fn may_have_password(rules: &str) -> bool {
+pub(crate) fn may_have_password(rules: &str) -> bool {
     rules.contains(['>', '<', '#', '!']) || User::default().with(rules.split_whitespace()).is_err()
 }
 
@@ -85,7 +85,11 @@ struct UserRow {
     rights: String,
 }
 
-pub async fn run(session: &Session, server: &mut Server, command: UserCommand) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    session: &Session,
+    server: &mut Server,
+    command: UserCommand,
+) -> Result<(), CommandError> {
     server.namespace = server.namespace.settings();
     match command {
         UserCommand::Set { user, rules, password, keep_old_password } => {
@@ -172,7 +176,7 @@ async fn require_new_slaves(session: &Session, server: &Server) -> Result<(), Co
 }
 
 /// Returns the namespace of a Redis pair in which `default` is off.
-pub async fn namespace_without_default(
+pub(crate) async fn namespace_without_default(
     session: &Session,
     inventory: &Inventory,
     cluster: &ClusterName,

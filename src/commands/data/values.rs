@@ -42,7 +42,7 @@ impl ValueArgs {
 }
 
 /// Returns the value that a command-line argument gives. `-` reads standard input.
-pub fn from_argument(session: &Session, word: &SecretText) -> Result<Vec<u8>, CommandError> {
+pub(crate) fn from_argument(session: &Session, word: &SecretText) -> Result<Vec<u8>, CommandError> {
     match &**word {
         "-" if session.ui.is_typed() => {
             let typed =
@@ -82,7 +82,7 @@ pub struct Style {
 }
 
 /// Formats a value for the text after `=>`.
-pub fn shown(value: &[u8], style: Style) -> String {
+pub(crate) fn shown(value: &[u8], style: Style) -> String {
     match style.hex {
         _ if is_sealed(value) && !style.hex => {
             format!("encrypted value of {} bytes (--decrypt)", value.len())
@@ -107,7 +107,7 @@ fn hex_dump(bytes: &[u8]) -> String {
 
 /// Converts a key or value for JSON and YAML output. Text becomes a string, and other bytes become
 /// `{"base64": "…"}`.
-pub fn document(bytes: &[u8]) -> serde_json::Value {
+pub(crate) fn document(bytes: &[u8]) -> serde_json::Value {
     match Blob::from_bytes(bytes) {
         Blob::Text(text) => text.into(),
         Blob::Base64(text) => serde_json::json!({ "base64": text }),
@@ -115,7 +115,7 @@ pub fn document(bytes: &[u8]) -> serde_json::Value {
 }
 
 /// Prints the elements of a queue. Each has a value, and in a key-queue also a key.
-pub fn print_elements(
+pub(crate) fn print_elements(
     session: &Session,
     name: &str,
     elements: Vec<(Option<Vec<u8>>, Vec<u8>)>,

@@ -43,7 +43,7 @@ fn parse_position(word: &str) -> Result<Checkpoint, String> {
 }
 
 /// Watches until the operator interrupts, which is no error.
-pub async fn run(
+pub(crate) async fn run(
     session: &Session,
     cluster: &ClusterName,
     namespace: &Namespace,

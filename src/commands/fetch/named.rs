@@ -16,7 +16,7 @@ use crate::hosts::observe::{self, Scope};
 use crate::hosts::world::HostDetails;
 use crate::ui::word;
 
-pub struct NamedHosts {
+pub(crate) struct NamedHosts {
     /// The saved inventory with the new hosts.
     pub inventory: Inventory,
     pub addresses: BTreeSet<HostAddress>,
@@ -28,7 +28,7 @@ fn has_readable_nodes(facts: &HostFacts) -> bool {
 
 impl NamedHosts {
     /// Fails if a host has only nodes that this login cannot manage. `command` starts the advised line.
-    pub async fn locate(&mut self, session: &mut Session, command: &str) -> Result<(), CommandError> {
+    pub(crate) async fn locate(&mut self, session: &mut Session, command: &str) -> Result<(), CommandError> {
         let is_remote =
             |address: &&HostAddress| self.inventory.hosts.get(*address).is_some_and(|host| !host.local);
         let mut next = Vec::from_iter(self.addresses.iter().filter(is_remote).cloned());
@@ -148,7 +148,9 @@ impl NamedHosts {
 }
 
 /// Returns the error that says where `fetch` has looked in vain, and as whom.
-pub fn no_nodes<'a>(hosts: impl IntoIterator<Item = (&'a HostAddress, &'a HostFacts)>) -> CommandError {
+pub(crate) fn no_nodes<'a>(
+    hosts: impl IntoIterator<Item = (&'a HostAddress, &'a HostFacts)>,
+) -> CommandError {
     let place =
         |(host, facts): (_, &HostFacts)| format!("{host}: looked in {} as {}", facts.root, facts.user);
     CommandError::unchanged(&codes::NO_NODES, "fetch: no node was found").causes(hosts.into_iter().map(place))

@@ -11,13 +11,13 @@ use dkc_inventory::{edit, planning};
 use crate::commands::{data, logs, report};
 
 /// One row of the table of limits.
-pub struct Limit {
+pub(crate) struct Limit {
     pub subject: &'static str,
     pub size: Size,
 }
 
 /// The value of a limit: a number of bytes, or a count with the name of its unit.
-pub enum Size {
+pub(crate) enum Size {
     Bytes(u64),
     Count(u64, &'static str),
 }
@@ -45,7 +45,7 @@ const fn count_limit(subject: &'static str, size: u64, unit: &'static str) -> Li
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-pub static LIMITS: &[Limit] = &[
+pub(crate) static LIMITS: &[Limit] = &[
     byte_limit("Key over the memcached protocol", dkc_memcache::KEY_MAX_BYTES),
     byte_limit("Key over RESP and in `data`", dkc_kv::KEY_MAX_BYTES),
     byte_limit("Value, by default and at most (`value_max_bytes`)", dkc_kv::VALUE_MAX_BYTES_LIMIT),

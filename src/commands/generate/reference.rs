@@ -23,7 +23,7 @@ use crate::words::arguments::GLOBAL_OPTIONS_HEADING;
 const GENERATED_NOTICE: &str = "<!-- Generated: UPDATE=1 cargo test -p dkc generate -->\n\n";
 
 /// Returns the path (relative to the repository) and the text of every page.
-pub fn pages(program: &Command) -> Vec<(String, String)> {
+pub(crate) fn pages(program: &Command) -> Vec<(String, String)> {
     let english = [
         ("commands", commands_page(program)),
         ("redis-commands", redis_commands()),

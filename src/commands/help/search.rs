@@ -115,13 +115,13 @@ fn find(root: &Command, words: &[String]) -> Vec<Entry> {
 }
 
 /// Returns whether some command declares the word, as a synonym or for searches.
-pub fn is_declared(root: &Command, word: &str) -> bool {
+pub(crate) fn is_declared(root: &Command, word: &str) -> bool {
     !commands_for_spelling(root, &word.to_lowercase()).is_empty()
 }
 
 /// Returns lines of advice for the pages that best match the words of a line that missed. A page must have
 /// one of the `wanted` words, and the `others` only improve its rank.
-pub fn best_matches(root: &Command, wanted: &[String], others: &[String]) -> Vec<String> {
+pub(crate) fn best_matches(root: &Command, wanted: &[String], others: &[String]) -> Vec<String> {
     let is_searched = |word: &&String| word.len() > 2 && !has(FILLERS, word) || is_declared(root, word);
     let wanted: Vec<String> = wanted.iter().take(WORDS_MAX).filter(is_searched).cloned().collect();
     let words: Vec<String> =
@@ -163,12 +163,12 @@ fn shortened(text: &str, columns: usize) -> String {
 }
 
 /// Returns whether a search for the word finds anything.
-pub fn is_mentioned(root: &Command, word: &str) -> bool {
+pub(crate) fn is_mentioned(root: &Command, word: &str) -> bool {
     word.len() > 2 && !find(root, &[word.to_owned()]).is_empty()
 }
 
 /// Returns the results as text, or `None` if there are none.
-pub fn results(root: &Command, words: &[String]) -> Option<String> {
+pub(crate) fn results(root: &Command, words: &[String]) -> Option<String> {
     let found = Some(find(root, words)).filter(|found| !found.is_empty())?;
     let mut text = format!("Help that mentions {}:\n", words.join(" "));
     for Entry { name, summary, .. } in found.iter().take(RESULTS_MAX) {

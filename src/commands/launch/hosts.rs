@@ -7,7 +7,7 @@ use crate::execution::new_hosts::{Destination, Network, key_path, read_hosts_fil
 
 const HEADING: &str = "Options for new hosts";
 /// The name of the argument `--hosts-file`.
-pub const HOSTS_FILE: &str = "hosts_file";
+pub(crate) const HOSTS_FILE: &str = "hosts_file";
 
 #[derive(Debug, Default, clap::Args)]
 pub struct NewHostArgs {
@@ -73,7 +73,7 @@ impl NewHostArgs {
         host
     }
 
-    pub fn applied_to_all(&self, hosts: Vec<Destination>) -> Vec<Destination> {
+    pub(crate) fn applied_to_all(&self, hosts: Vec<Destination>) -> Vec<Destination> {
         hosts.into_iter().enumerate().map(|(index, host)| self.applied_to(host, index)).collect()
     }
 }

@@ -21,7 +21,7 @@ use crate::hosts::world::{Script, WorldError};
 use crate::ui::Format;
 
 /// Maximum number of nodes that can be followed at once.
-pub const FOLLOWED_MAX: usize = 64;
+pub(crate) const FOLLOWED_MAX: usize = 64;
 
 const FOLLOW: &str = crate::with_root!(include_str!("../scripts/follow_logs.sh"));
 
@@ -31,7 +31,7 @@ struct Line<'a> {
     line: &'a str,
 }
 
-pub async fn run(
+pub(crate) async fn run(
     session: &mut Session,
     nodes: &[NodeName],
     lines: u32,

@@ -1,6 +1,6 @@
 //! `logs` prints the last lines of node logs and the location of each log, or follows new lines.
 
-pub mod follow;
+pub(crate) mod follow;
 mod since;
 
 use std::time::SystemTime;
@@ -69,7 +69,7 @@ fn syntax() -> Syntax {
 }
 
 #[derive(Serialize)]
-pub struct Log {
+pub(crate) struct Log {
     node: String,
     host: String,
     /// Location of the complete log on that host.
@@ -77,7 +77,7 @@ pub struct Log {
     pub lines: Vec<String>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let nodes = selected_nodes(session, &inventory, &args)?;
     if args.follow {
@@ -151,7 +151,7 @@ fn selected_nodes(
 }
 
 /// Reads the last `lines` lines of a node's log.
-pub async fn read(
+pub(crate) async fn read(
     world: &World,
     inventory: &Inventory,
     node: &NodeName,

@@ -11,7 +11,7 @@ use crate::words::moment::{self, Moment};
 const JSON_TIME: &str = "{\"timestamp\":\"";
 
 /// Parses a period that ends now, or the moment at which it begins.
-pub fn parse_since(text: &str) -> Result<SystemTime, String> {
+pub(crate) fn parse_since(text: &str) -> Result<SystemTime, String> {
     if let Ok(period) = parse_duration(text) {
         return Ok(SystemTime::now().checked_sub(period).unwrap_or(UNIX_EPOCH));
     }
@@ -22,18 +22,18 @@ pub fn parse_since(text: &str) -> Result<SystemTime, String> {
 }
 
 /// A filter for the lines of one node, in their order.
-pub struct Since {
+pub(crate) struct Since {
     /// It becomes `None` at the first line that is new enough.
     start: Option<SystemTime>,
 }
 
 impl Since {
-    pub fn new(start: Option<SystemTime>) -> Since {
+    pub(crate) fn new(start: Option<SystemTime>) -> Since {
         Since { start }
     }
 
     /// A line without a time, such as a part of a backtrace, belongs to the line before it.
-    pub fn admits(&mut self, line: &str) -> bool {
+    pub(crate) fn admits(&mut self, line: &str) -> bool {
         let first = line.strip_prefix(JSON_TIME).unwrap_or(line).split([' ', '"']).next().unwrap_or_default();
         self.start.take_if(|start| {
             calendar::parse(first).is_some_and(|ms| UNIX_EPOCH + Duration::from_millis(ms) >= *start)

@@ -28,7 +28,7 @@ pub struct Args {
     pub reset: Vec<String>,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let target = session.cluster_name(args.of.name.as_ref()).ok().map(ConfigTarget::Cluster);
     let parameters: Vec<String> = args.config.iter().filter(|word| word.contains('=')).cloned().collect();
     Subject { inventory: &session.inventory()?, target: target.as_ref(), namespace: None }

@@ -21,7 +21,7 @@ pub struct Args {
     pub reset: Vec<String>,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (inventory, target) = (&session.inventory()?, session.config_target(&args.of));
     Subject { inventory, target: target.as_ref().ok(), namespace: None }
         .check_parameters(&args.parameters)?;

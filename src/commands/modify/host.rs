@@ -66,7 +66,7 @@ pub enum Field {
     Zone,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     if args.ssh_address.is_some() && args.hosts.len() > 1 {
         return Err(CommandError::usage("--ssh-address is for one host").next("modify each host separately"));
     }

@@ -129,7 +129,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Host(args) => host::run(session, args),
         Args::Cluster(args) => cluster::run(session, args),

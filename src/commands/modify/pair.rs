@@ -75,7 +75,7 @@ pub enum Field {
     Atomic,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let password = NewPassword::generate_if(args.password)?;
     let request = ModifyPair {
         id: args.id,

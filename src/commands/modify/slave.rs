@@ -24,7 +24,7 @@ pub struct Args {
     pub here: bool,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let host = args.host.map(|name| inventory.address_of(&name));
     let request = ModifySlave { id: args.id, cluster: args.of.name, host: field_change(host, args.here) };

@@ -32,7 +32,10 @@ pub(super) struct ClusterView {
 }
 
 impl ClusterView {
-    pub async fn observe(session: &mut Session, cluster: &ClusterName) -> Result<ClusterView, CommandError> {
+    pub(crate) async fn observe(
+        session: &mut Session,
+        cluster: &ClusterName,
+    ) -> Result<ClusterView, CommandError> {
         let (mut inventory, mut observed) = operation::observe_cluster(session, VERB, cluster).await?;
         let partner =
             RingFacts::of(&inventory, &observed, cluster).and_then(|ring| ring.partner(&inventory)).cloned();
@@ -46,7 +49,7 @@ impl ClusterView {
         Ok(view)
     }
 
-    pub async fn read_record(&mut self, session: &Session) -> Result<(), CommandError> {
+    pub(crate) async fn read_record(&mut self, session: &Session) -> Result<(), CommandError> {
         let reply = self.ask(session, LayoutRequest::Status).await?;
         self.record = reply.map_err(|reason| self.no_answer(reason))?;
         Ok(())
@@ -75,7 +78,7 @@ impl ClusterView {
             .next(format!("status cluster -n {cluster}"))
     }
 
-    pub fn planner<'a>(
+    pub(crate) fn planner<'a>(
         &'a self,
         session: &Session,
         moved: &'a MovedNamespace,
@@ -87,7 +90,7 @@ impl ClusterView {
     }
 
     /// Returns whether a pair or a token has the name that the move starts from.
-    pub fn is_named(&self, moved: &MovedNamespace) -> bool {
+    pub(crate) fn is_named(&self, moved: &MovedNamespace) -> bool {
         let view = enrolled::tokens(&self.inventory, &self.observed, &self.cluster);
         let of_tokens = view.iter().flat_map(|view| &view.tokens).flat_map(|token| &token.namespaces);
         let of_pairs = self.inventory.pairs_of(&self.cluster).map(|pair| &pair.namespace);
@@ -95,7 +98,7 @@ impl ClusterView {
     }
 
     /// Asks every running server, because only a leader sees reads and scripts, and leaders change.
-    pub async fn oversized_calls(&self, session: &Session) -> Vec<OversizedCall> {
+    pub(crate) async fn oversized_calls(&self, session: &Session) -> Vec<OversizedCall> {
         let ClusterView { cluster, inventory, observed, .. } = self;
         let servers = inventory.servers_of(cluster);
         let answers =
@@ -107,7 +110,7 @@ impl ClusterView {
     }
 
     /// Asks the servers for the size of the namespace, and the slaves for their counts.
-    pub async fn survey(
+    pub(crate) async fn survey(
         &self,
         session: &Session,
         moved: &MovedNamespace,

@@ -25,7 +25,7 @@ const DATA_DIR: &str = "data";
 const MAKE_ATTEMPTS_MAX: u32 = 10;
 
 #[derive(Debug, thiserror::Error)]
-pub enum PlaygroundDirError {
+pub(crate) enum PlaygroundDirError {
     #[error("cannot {action} {path}: {source}", path = .path.display())]
     File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("{path} belongs to another user or is accessible to others", path = .path.display())]
@@ -34,7 +34,7 @@ pub enum PlaygroundDirError {
     NotStopped { dir: PathBuf, reason: String },
 }
 
-pub struct PlaygroundDir {
+pub(crate) struct PlaygroundDir {
     dir: PathBuf,
     /// The lock on the marker, held while this shell uses the playground.
     lock: Option<Flock<File>>,
@@ -47,11 +47,11 @@ fn file_error<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error
 }
 
 impl PlaygroundDir {
-    pub fn make() -> Result<Self, PlaygroundDirError> {
+    pub(crate) fn make() -> Result<Self, PlaygroundDirError> {
         Self::make_in(&parent_directory())
     }
 
-    pub fn make_in(parent: &Path) -> Result<Self, PlaygroundDirError> {
+    pub(crate) fn make_in(parent: &Path) -> Result<Self, PlaygroundDirError> {
         let dir = make_unique(parent)?;
         let make = |path: &Path| DirBuilder::new().mode(0o700).create(path);
         let marker = dir.join(MARKER);
@@ -66,11 +66,11 @@ impl PlaygroundDir {
     }
 
     /// Returns all playgrounds of this user.
-    pub fn all() -> Result<Vec<Self>, PlaygroundDirError> {
+    pub(crate) fn all() -> Result<Vec<Self>, PlaygroundDirError> {
         Self::all_in(&parent_directory())
     }
 
-    pub fn all_in(parent: &Path) -> Result<Vec<Self>, PlaygroundDirError> {
+    pub(crate) fn all_in(parent: &Path) -> Result<Vec<Self>, PlaygroundDirError> {
         if !parent.exists() {
             return Ok(Vec::new());
         }
@@ -84,38 +84,38 @@ impl PlaygroundDir {
     }
 
     /// Locks the parent directory, so that only one playground at a time chooses its ports.
-    pub fn lock_all(&self) -> Result<Flock<File>, PlaygroundDirError> {
+    pub(crate) fn lock_all(&self) -> Result<Flock<File>, PlaygroundDirError> {
         let lock = |file| Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into());
         File::open(parent_directory()).and_then(lock).map_err(file_error("lock", &parent_directory()))
     }
 
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
-    pub fn inventory_dir(&self) -> PathBuf {
+    pub(crate) fn inventory_dir(&self) -> PathBuf {
         self.dir.join(INVENTORY_DIR)
     }
-    pub fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.dir.join(DATA_DIR)
     }
 
-    pub fn keep(&mut self) {
+    pub(crate) fn keep(&mut self) {
         self.removes_on_drop = false;
     }
 
     /// Returns whether this shell or another one is using the playground.
-    pub fn is_in_use(&self) -> bool {
+    pub(crate) fn is_in_use(&self) -> bool {
         let open = || OpenOptions::new().read(true).write(true).open(self.dir.join(MARKER));
         self.lock.is_some()
             || open().is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
     }
 
-    pub fn outside_nodes(&self) -> OutsideNodes {
+    pub(crate) fn outside_nodes(&self) -> OutsideNodes {
         OutsideNodes::of(&Store::at(self.inventory_dir()).load().unwrap_or_default(), &self.dir)
     }
 
     /// Stops its nodes, slaves first, and removes the directory.
-    pub fn remove_now(&mut self) -> Result<(), PlaygroundDirError> {
+    pub(crate) fn remove_now(&mut self) -> Result<(), PlaygroundDirError> {
         self.removes_on_drop = false;
         if !self.dir.join(MARKER).is_file() {
             return Ok(());

@@ -20,7 +20,7 @@ use dkc_inventory::model::{Inventory, Overrides};
 use dkc_inventory::planning::{Selection, Target};
 use dkc_platform::host::cores;
 use dkcd::threads::THREADS_VARIABLE;
-pub use redis_pair::RedisPair;
+pub(crate) use redis_pair::RedisPair;
 pub(crate) use scratch::ScratchStore;
 
 use crate::errors::{CommandError, Exit, codes};
@@ -95,7 +95,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args.action {
         Some(PlaygroundAction::List) => list(session),
         Some(PlaygroundAction::Down) => remove_unused_playgrounds(session),

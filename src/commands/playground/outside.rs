@@ -11,7 +11,7 @@ use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use crate::hosts::observe::playground::data_dir;
 
 #[derive(Debug, Default, PartialEq)]
-pub struct OutsideNodes {
+pub(crate) struct OutsideNodes {
     /// The directories of the nodes on this machine that are stopped with the playground. Their files stay.
     pub to_stop: Vec<PathBuf>,
     /// Descriptions of the nodes that are left as they are.
@@ -19,7 +19,7 @@ pub struct OutsideNodes {
 }
 
 impl OutsideNodes {
-    pub fn of(inventory: &Inventory, playground: &Path) -> OutsideNodes {
+    pub(crate) fn of(inventory: &Inventory, playground: &Path) -> OutsideNodes {
         let local_dir = |node: &NodeName| {
             let host =
                 inventory.host_of(node).filter(|host| inventory.host(host).is_some_and(|host| host.local))?;

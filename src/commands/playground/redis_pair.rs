@@ -19,26 +19,26 @@ const SLAVE: SlaveId = SlaveId(0);
 /// The namespace that `register pair --one-slot` chooses.
 const NAMESPACE: &str = "{default}";
 
-pub struct RedisPair {
+pub(crate) struct RedisPair {
     listen: String,
 }
 
 impl RedisPair {
-    pub fn new(listen: String) -> RedisPair {
+    pub(crate) fn new(listen: String) -> RedisPair {
         RedisPair { listen }
     }
 
     /// Returns `None` unless the directory holds the inventory of a playground that started with the pair.
-    pub fn load(inventory_dir: &Path) -> Option<RedisPair> {
+    pub(crate) fn load(inventory_dir: &Path) -> Option<RedisPair> {
         std::fs::read_to_string(inventory_dir.join(ADDRESS_FILE)).ok().map(RedisPair::new)
     }
 
-    pub fn save(&self, inventory_dir: &Path) -> std::io::Result<()> {
+    pub(crate) fn save(&self, inventory_dir: &Path) -> std::io::Result<()> {
         std::fs::write(inventory_dir.join(ADDRESS_FILE), &self.listen)
     }
 
     /// Registers the pair without advancing the generation.
-    pub fn add_to(&self, inventory: &Inventory) -> Result<Inventory, EditError> {
+    pub(crate) fn add_to(&self, inventory: &Inventory) -> Result<Inventory, EditError> {
         let request = RegisterPair {
             id: SLAVE,
             listen: Some(self.listen.clone()),
@@ -52,7 +52,7 @@ impl RedisPair {
 
     /// Returns the inventory without the built-in pair, or `None` if the operator has changed or removed the
     /// pair.
-    pub fn remove_from(&self, inventory: &Inventory) -> Option<Inventory> {
+    pub(crate) fn remove_from(&self, inventory: &Inventory) -> Option<Inventory> {
         let built_in = Pair::new(self.listen.clone(), Protocol::Redis, namespace());
         let mut without = inventory.clone();
         let pairs = &mut without.slaves.get_mut(&SLAVE)?.pairs;
@@ -62,7 +62,7 @@ impl RedisPair {
 
     /// Applies an edit of a pair as if the built-in pair did not exist, unless the edit names that pair. The
     /// built-in pair is removed if the edit needs its address.
-    pub fn edit_ignoring_built_in_pair(
+    pub(crate) fn edit_ignoring_built_in_pair(
         &self,
         inventory: &Inventory,
         edit: impl Fn(&Inventory) -> Result<EditOutcome, EditError>,

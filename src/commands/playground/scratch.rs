@@ -56,7 +56,7 @@ fn scratch_error(cause: impl ToString) -> CommandError {
 
 impl ScratchStore {
     /// Refuses data that may not fit on the disk. Otherwise it returns a sentence about the space.
-    pub fn check_space(data_bytes: u64) -> Result<String, CommandError> {
+    pub(crate) fn check_space(data_bytes: u64) -> Result<String, CommandError> {
         let directory = temporary_directory();
         let disk = statvfs(&directory).map_err(scratch_error)?;
         let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
@@ -74,7 +74,7 @@ impl ScratchStore {
     }
 
     /// Removes the stores whose shells and watchers were killed.
-    pub fn remove_abandoned(ui: &Ui) -> Result<(), CommandError> {
+    pub(crate) fn remove_abandoned(ui: &Ui) -> Result<(), CommandError> {
         let all = PlaygroundDir::all_in(&parent_directory()).map_err(scratch_error)?;
         // A directory is locked before it gets its inventory.
         for mut left in all.into_iter().filter(|dir| dir.inventory_dir().exists() && !dir.is_in_use()) {
@@ -88,7 +88,7 @@ impl ScratchStore {
         Ok(())
     }
 
-    pub async fn start(outer: &Session) -> Result<ScratchStore, CommandError> {
+    pub(crate) async fn start(outer: &Session) -> Result<ScratchStore, CommandError> {
         let mut attempt = 1;
         loop {
             let directory = PlaygroundDir::make_in(&parent_directory()).map_err(scratch_error)?;
@@ -122,7 +122,7 @@ impl ScratchStore {
         start_servers(&mut self.session).await
     }
 
-    pub async fn server(&self) -> Result<Endpoint, CommandError> {
+    pub(crate) async fn server(&self) -> Result<Endpoint, CommandError> {
         let inventory = self.session.inventory()?;
         let node = &inventory.servers_of(&cluster_name())[0];
         let host =
@@ -132,7 +132,7 @@ impl ScratchStore {
         Ok(Endpoint { host, dir })
     }
 
-    pub async fn remove(mut self) -> Result<(), CommandError> {
+    pub(crate) async fn remove(mut self) -> Result<(), CommandError> {
         self.session.close().await;
         self.directory.remove_now().map_err(scratch_error)
     }

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 pub(super) struct Watcher(Child);
 
 impl Watcher {
-    pub fn start(store: &Path) -> io::Result<Watcher> {
+    pub(crate) fn start(store: &Path) -> io::Result<Watcher> {
         let mut command = Command::new("/bin/sh");
         // In its own process group, it survives the signals for the shell's job.
         command.args(["-c", include_str!("watcher.sh"), "dkc"]).arg(store).process_group(0);

@@ -21,7 +21,7 @@ pub struct Args {
     pub shape: NewClusterSettings,
 }
 
-pub fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     let (config, parameters) = parse_config(&args.shape.config, &session.context().inventory)?;
     let inventory = session.inventory()?;
     args.servers.iter_mut().for_each(|server| server.host = inventory.address_of(&server.host));

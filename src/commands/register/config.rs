@@ -26,7 +26,7 @@ pub struct Args {
     pub parameters: Vec<String>,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let set = parse_parameters(&args.parameters, &session.context().inventory)?;
     match target(session, &args.named, !set.is_empty())? {
         ConfigTarget::Config(name) => {
@@ -37,7 +37,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
 }
 
 /// Sets and unsets parameters of a configuration group or of a cluster.
-pub fn edit_parameters(
+pub(crate) fn edit_parameters(
     session: &Session,
     target: ConfigTarget,
     set: BTreeMap<String, Setting>,
@@ -55,7 +55,7 @@ pub fn edit_parameters(
 ///
 /// If parameters are given, the target may also be a named cluster or the default cluster. Existing scripts
 /// rely on that.
-pub fn target(
+pub(crate) fn target(
     session: &Session,
     named: &NamedConfig,
     has_parameters: bool,
@@ -69,7 +69,7 @@ pub fn target(
 }
 
 /// Splits the values of a cluster's `--config` into a group name and parameters.
-pub fn parse_config(
+pub(crate) fn parse_config(
     args: &[String],
     inventory: &Inventory,
 ) -> Result<(Option<ConfigName>, BTreeMap<String, Setting>), CommandError> {
@@ -91,7 +91,7 @@ pub fn parse_config(
 /// Parses `KEY=VALUE` words into a map. A number, size or time becomes a plain number, and any other value
 /// stays text. A unit may follow as a word of its own: `memory_bytes=2 GiB`. The inventory gives the
 /// names in an error's advice.
-pub fn parse_parameters(
+pub(crate) fn parse_parameters(
     args: &[String],
     inventory: &Inventory,
 ) -> Result<BTreeMap<String, Setting>, CommandError> {

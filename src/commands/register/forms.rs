@@ -11,7 +11,7 @@ const MEMCACHED_PORT: u16 = 11211;
 
 const PROTOCOLS: &str = "redis memcached memcache";
 
-pub fn implied_noun(clues: &Clues, context: &Context) -> Implied {
+pub(crate) fn implied_noun(clues: &Clues, context: &Context) -> Implied {
     if clues.has_option("listen protocol") {
         Implied::Subcommand("pair")
     } else if matches!(&clues.bare[..], [name, _, ..] if context.resolver().is_cluster(name)) {
@@ -25,7 +25,7 @@ pub fn implied_noun(clues: &Clues, context: &Context) -> Implied {
 
 /// Refuses to take a noun or a protocol for a new host. The full form keeps its meaning. A script
 /// may rely on one such name, but a protocol with a noun, as in `add memcached proxy`, describes a pair.
-pub fn host(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+pub(crate) fn host(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let is_own = |word: &str| {
         (spellings::noun(word).is_some() || has(PROTOCOLS, &word.to_lowercase()))
             && !context.resolver().is_name(word)
@@ -51,7 +51,7 @@ pub fn host(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, Com
     shared_forms::with_login(outline, context)
 }
 
-pub fn pair(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+pub(crate) fn pair(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     // In `add pair 0 redis 6382`, the last number is a port, because the slave is already named.
     if let [before @ .., protocol, port] = &outline.bare[..]
         && (!before.is_empty() || outline.has("id"))
@@ -96,7 +96,7 @@ fn with_bare_port(pair: &mut Outline, context: &Context) -> Result<(), CommandEr
 }
 
 /// Reads `register slave --redis 6379` as a slave and its pair.
-pub fn slave_with_pair(mut slave: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+pub(crate) fn slave_with_pair(mut slave: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let Some(pair) = slave.commands[0].find_subcommand("pair") else { return Ok(vec![slave]) };
     let mut pair = Outline::from_arguments(vec![slave.commands[0], pair], Vec::new(), context);
     if let Some(at) = slave.bare.windows(2).position(|two| two[0] == "port" && two[1].parse::<u16>().is_ok())

@@ -41,7 +41,7 @@ pub struct Args {
     pub local: bool,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let request = RegisterHosts {
         hosts: args.hosts,
         user: args.user,

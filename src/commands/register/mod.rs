@@ -7,12 +7,12 @@ mod forms;
 mod host;
 mod login;
 mod namespace_kind;
-pub mod pair;
+pub(crate) mod pair;
 mod slave;
 
-pub use config::{edit_parameters, parse_config, parse_parameters, target as config_target};
+pub(crate) use config::{edit_parameters, parse_config, parse_parameters, target as config_target};
 pub(super) use namespace_kind::Candidates;
-pub use pair::{
+pub(crate) use pair::{
     NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, one_slot, print_password, protocol, upstream,
     upstream_writes,
 };
@@ -85,7 +85,7 @@ fn host_syntax() -> Syntax {
     Syntax::new().phrase(ADD_VERBS, "host").prepare(forms::host).mark(Mark::NewHosts)
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Host(args) => host::run(session, args),
         Args::Cluster(args) => cluster::run(session, args),

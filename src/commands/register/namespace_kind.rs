@@ -12,7 +12,7 @@ use crate::execution::session::Session;
 use crate::execution::stored_namespaces::{StoredNamespaces, layout_record};
 
 /// The two namespaces that a plain name can mean.
-pub struct Candidates {
+pub(crate) struct Candidates {
     pub spread: Namespace,
     pub one_slot: Namespace,
     /// Whether `spread` is chosen if neither is in use.
@@ -21,7 +21,7 @@ pub struct Candidates {
 
 impl Candidates {
     /// Returns the namespace for a new pair of a cluster, or an error if the operator must choose.
-    pub async fn choose(
+    pub(crate) async fn choose(
         self,
         session: &Session,
         inventory: &Inventory,

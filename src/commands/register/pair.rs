@@ -180,7 +180,7 @@ impl ReadPolicyArgs {
 
 /// Parses an upstream's address. The port is required, because dkc's default node port would be wrong for
 /// memcached or Redis.
-pub fn upstream(word: &str) -> Result<NodeAddress, String> {
+pub(crate) fn upstream(word: &str) -> Result<NodeAddress, String> {
     if word.contains(',') {
         return Err("give one address here, and more Sentinels or cluster nodes with --upstream-seed".into());
     }
@@ -189,7 +189,7 @@ pub fn upstream(word: &str) -> Result<NodeAddress, String> {
 }
 
 /// Returns the parser for `--upstream-writes`.
-pub fn upstream_writes() -> impl TypedValueParser<Value = UpstreamWrites> {
+pub(crate) fn upstream_writes() -> impl TypedValueParser<Value = UpstreamWrites> {
     let value = |writes: UpstreamWrites, help| PossibleValue::new(writes.name()).help(help);
     PossibleValuesParser::new([
         value(UpstreamWrites::Cluster, "To the cluster only; the upstream is not changed"),
@@ -199,7 +199,7 @@ pub fn upstream_writes() -> impl TypedValueParser<Value = UpstreamWrites> {
 }
 
 /// Returns the parser for `--protocol`, which accepts the protocols that slaves of this release support.
-pub fn protocol() -> impl TypedValueParser<Value = Protocol> {
+pub(crate) fn protocol() -> impl TypedValueParser<Value = Protocol> {
     let value = |protocol: &Protocol| {
         PossibleValue::new(protocol.name()).alias(protocol.alias()).help(protocol.explanation())
     };
@@ -207,7 +207,7 @@ pub fn protocol() -> impl TypedValueParser<Value = Protocol> {
         .map(|word| Protocol::named(&word).expect("only possible values get here"))
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let password = NewPassword::generate_if(args.password)?;
     let is_named = args.namespace.is_some();
     let mut namespace = args.namespace.unwrap_or_default();
@@ -272,7 +272,7 @@ pub(crate) fn check_spread(namespace: &Namespace) -> Result<(), CommandError> {
 
 /// Returns the one-slot namespace for a name: `app` becomes `{app}`. A name that begins with a tag is
 /// unchanged.
-pub fn one_slot(namespace: Namespace) -> Result<Namespace, CommandError> {
+pub(crate) fn one_slot(namespace: Namespace) -> Result<Namespace, CommandError> {
     if namespace.tag().is_some() {
         return Ok(namespace);
     }
@@ -327,10 +327,10 @@ fn spread_note(namespace: &Namespace) -> String {
 }
 
 /// A newly generated password. It is printed once and never written to a file, journal or log.
-pub struct NewPassword(pub String);
+pub(crate) struct NewPassword(pub String);
 
 impl NewPassword {
-    pub fn generate_if(is_wanted: bool) -> Result<Option<NewPassword>, CommandError> {
+    pub(crate) fn generate_if(is_wanted: bool) -> Result<Option<NewPassword>, CommandError> {
         if !is_wanted {
             return Ok(None);
         }
@@ -343,13 +343,13 @@ impl NewPassword {
         }
     }
 
-    pub fn hash(&self) -> PasswordHash {
+    pub(crate) fn hash(&self) -> PasswordHash {
         PasswordHash::of(self.0.as_bytes())
     }
 }
 
 /// Edits a pair in the inventory, and prints the new password if the edit stored it.
-pub fn edit_pair(
+pub(crate) fn edit_pair(
     session: &Session,
     password: Option<NewPassword>,
     edit: impl Fn(&Inventory) -> Result<EditOutcome, EditError>,
@@ -376,7 +376,7 @@ pub fn edit_pair(
 }
 
 /// Prints a new password. A terminal gets a label, and a pipe gets only the password.
-pub fn print_password(session: &Session, password: &str) {
+pub(crate) fn print_password(session: &Session, password: &str) {
     #[derive(Serialize)]
     struct PasswordOutput<'a> {
         password: &'a str,

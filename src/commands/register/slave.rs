@@ -22,7 +22,7 @@ pub struct Args {
     pub host: Option<HostAddress>,
 }
 
-pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
     // A playground has registered this machine under its own address.

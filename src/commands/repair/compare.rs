@@ -20,7 +20,7 @@ const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
 /// The number of tablets with each result of a comparison.
 #[derive(Debug, Default)]
-pub struct Summary {
+pub(crate) struct Summary {
     pub equal: usize,
     pub differing: usize,
     /// Tablets in which no difference was found, but not every replica returned a checksum.
@@ -28,7 +28,7 @@ pub struct Summary {
 }
 
 /// Compares one tablet, or all. Each leader compares one tablet at a time.
-pub async fn compare(
+pub(crate) async fn compare(
     session: &mut Session,
     cluster: &ClusterName,
     only: Option<TabletId>,

@@ -1,6 +1,6 @@
 //! `repair` makes a stopped tablet skip a log entry, or rebuilds one replica from another.
 
-pub mod compare;
+pub(crate) mod compare;
 mod rebuild;
 mod servers;
 mod skip;
@@ -30,7 +30,7 @@ fn syntax() -> Syntax {
         .search("fix heal corrupt")
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Skip(args) => skip::run(session, args).await,
         Args::Rebuild(args) => rebuild::run(session, args).await,

@@ -34,7 +34,7 @@ pub struct Args {
     pub from: Option<MemberNo>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (cluster, tablet, target) = (session.cluster_name(args.of.name.as_ref())?, args.tablet, args.no);
     let servers = Servers::observe(session, "repair rebuild", &cluster).await?;
     let (ring, replicas) = (servers.ring_facts()?, servers.tablet(tablet)?);

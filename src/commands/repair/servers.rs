@@ -20,7 +20,7 @@ const TABLET_TIMEOUT: Duration = Duration::from_secs(14 * 24 * 3600);
 /// Timeout of every other request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct Servers {
+pub(crate) struct Servers {
     pub cluster: ClusterName,
     verb: &'static str,
     inventory: Inventory,
@@ -28,7 +28,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub async fn observe(
+    pub(crate) async fn observe(
         session: &mut Session,
         verb: &'static str,
         cluster: &ClusterName,
@@ -37,7 +37,7 @@ impl Servers {
         Ok(Servers { cluster: cluster.clone(), verb, inventory, observed })
     }
 
-    pub fn ring_facts(&self) -> Result<RingFacts<'_>, CommandError> {
+    pub(crate) fn ring_facts(&self) -> Result<RingFacts<'_>, CommandError> {
         RingFacts::of(&self.inventory, &self.observed, &self.cluster).ok_or_else(|| {
             CommandError::new(
                 &codes::NO_SERVER,
@@ -47,18 +47,18 @@ impl Servers {
         })
     }
 
-    pub fn tablet(&self, tablet: TabletId) -> Result<TabletReplicas, CommandError> {
+    pub(crate) fn tablet(&self, tablet: TabletId) -> Result<TabletReplicas, CommandError> {
         TabletReplicas::of(&self.ring_facts()?, tablet)
             .ok_or_else(|| self.refusal(format!("{} has no tablet {tablet}", self.cluster)))
     }
 
-    pub fn refusal(&self, reason: String) -> CommandError {
+    pub(crate) fn refusal(&self, reason: String) -> CommandError {
         CommandError::unchanged(&codes::NOT_REPAIRABLE, format!("{}: {reason}", self.verb))
             .next(format!("status cluster -n {}", self.cluster))
     }
 
     /// Asks one server about its replica. A refusal is returned as an error.
-    pub async fn query(
+    pub(crate) async fn query(
         &self,
         session: &Session,
         number: MemberNo,

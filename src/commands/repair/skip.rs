@@ -38,7 +38,7 @@ pub struct Args {
     pub to: Option<PathBuf>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (cluster, tablet, index) = (session.cluster_name(args.of.name.as_ref())?, args.tablet, args.entry);
     let servers = Servers::observe(session, "repair skip", &cluster).await?;
     let replicas = servers.tablet(tablet)?;

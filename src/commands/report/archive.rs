@@ -20,14 +20,14 @@ const FOLDER: &str = "dkc-report";
 const MODE: u32 = 0o600;
 
 #[derive(Default)]
-pub struct Archive {
+pub(crate) struct Archive {
     files: Vec<(String, String)>,
     bytes: usize,
     left_out: Vec<String>,
 }
 
 impl Archive {
-    pub fn add(&mut self, name: &str, text: &str) {
+    pub(crate) fn add(&mut self, name: &str, text: &str) {
         let masked = secrets::mask(text);
         let kept = last_lines_within(&masked, FILE_MAX_BYTES);
         if self.bytes + kept.len() > REPORT_MAX_BYTES {
@@ -37,16 +37,16 @@ impl Archive {
         self.files.push((name.to_owned(), kept.to_owned()));
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.files.len()
     }
 
-    pub fn left_out(&self) -> &[String] {
+    pub(crate) fn left_out(&self) -> &[String] {
         &self.left_out
     }
 
     /// Writes the archive to `path`, and returns its size in bytes.
-    pub fn write(self, path: &Path) -> io::Result<u64> {
+    pub(crate) fn write(self, path: &Path) -> io::Result<u64> {
         let mut unfinished = path.as_os_str().to_owned();
         unfinished.push(".part");
         let unfinished = Path::new(&unfinished);

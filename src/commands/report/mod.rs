@@ -29,9 +29,9 @@ use crate::words::arguments::ClusterNameFilter;
 use crate::words::syntax::{Shape, Syntax};
 
 /// Size limit of one file in the archive. A longer file is cut down to its end.
-pub const FILE_MAX_BYTES: usize = 2 * 1024 * 1024;
+pub(crate) const FILE_MAX_BYTES: usize = 2 * 1024 * 1024;
 /// Size limit of all files together, before compression.
-pub const REPORT_MAX_BYTES: usize = 32 * 1024 * 1024;
+pub(crate) const REPORT_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// Number of recent audit log entries to include.
 const AUDIT_LINES: usize = 500;
 
@@ -72,7 +72,7 @@ struct ReportFile {
     left_out: Vec<String>,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let path = args.to.clone().unwrap_or_else(default_path);
     if path.exists() {
         let message = format!("report: {} exists", path.display());

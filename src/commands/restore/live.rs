@@ -38,7 +38,7 @@ pub struct LiveArgs {
     pub as_namespace: Option<Namespace>,
 }
 
-pub async fn run(session: &mut Session, args: &Args, moves: Moves) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: &Args, moves: Moves) -> Result<(), CommandError> {
     let (cluster, LiveArgs { keys, as_namespace, .. }) = (&args.of.name, &args.live);
     if as_namespace.as_ref().is_some_and(|name| name.is_settings() || name == dkc_kv::standby::staging()) {
         let message = "--as-namespace names a namespace that is reserved for dkc";

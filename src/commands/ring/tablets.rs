@@ -85,7 +85,7 @@ async fn show(
 }
 
 /// Lists the tablets that have a replica on one of the servers, or all tablets if `members` is empty.
-pub async fn list(
+pub(crate) async fn list(
     session: &mut Session,
     cluster: &ClusterName,
     members: &[MemberNo],
@@ -111,7 +111,7 @@ pub async fn list(
 }
 
 /// Lists the servers that hold each key, whether or not the key exists.
-pub async fn locate(
+pub(crate) async fn locate(
     session: &mut Session,
     cluster: &ClusterName,
     namespace: &Namespace,

@@ -38,7 +38,7 @@ fn destination(host: &HostAddress, pair: &Pair) -> String {
 }
 
 /// Returns a line for each address, such as `Redis clients connect to 127.0.0.1:6379 on h4`.
-pub fn connections(inventory: &Inventory, cluster: &str) -> Vec<String> {
+pub(crate) fn connections(inventory: &Inventory, cluster: &str) -> Vec<String> {
     let mut listeners: BTreeMap<_, Vec<(HostAddress, &Pair)>> = BTreeMap::new();
     for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster.as_str() == cluster) {
         for pair in &slave.pairs {

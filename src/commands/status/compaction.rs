@@ -12,12 +12,12 @@ use crate::ui::numbers;
 const DEBT_SHOWN_MIN_BYTES: u64 = 1 << 30;
 
 /// Returns the bytes that compaction still has to rewrite on each server.
-pub fn debts(details: &Details) -> BTreeMap<NodeName, u64> {
+pub(crate) fn debts(details: &Details) -> BTreeMap<NodeName, u64> {
     details.figures.iter().filter_map(|(node, it)| Some((node.clone(), it.compaction_debt_bytes?))).gather()
 }
 
 /// Returns the summary's line about the cluster's largest debt, if that is significant.
-pub fn debt_line(debts: &BTreeMap<NodeName, u64>, cluster: &str) -> Option<String> {
+pub(crate) fn debt_line(debts: &BTreeMap<NodeName, u64>, cluster: &str) -> Option<String> {
     let of_cluster = debts.iter().filter(|(node, _)| node.cluster().as_str() == cluster);
     let (node, &bytes) = of_cluster.max_by_key(|(_, bytes)| **bytes)?;
     (bytes >= DEBT_SHOWN_MIN_BYTES)

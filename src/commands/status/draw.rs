@@ -18,7 +18,7 @@ use crate::ui::Listing;
 use crate::ui::numbers::{self, duration};
 
 /// The columns of the table of clusters, servers and slaves.
-pub const COLUMNS: [&str; 10] = [
+pub(crate) const COLUMNS: [&str; 10] = [
     "name",
     "status",
     "address",
@@ -31,7 +31,7 @@ pub const COLUMNS: [&str; 10] = [
     "what",
 ];
 /// Only a terminal gets this column, because scripts may count the others.
-pub const DISK_COLUMN: &str = "disk free";
+pub(crate) const DISK_COLUMN: &str = "disk free";
 
 /// Minimum terminal width for all table columns. A narrower terminal omits some, so that each node fits on
 /// one line.
@@ -44,7 +44,7 @@ const NORMAL_STATES: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", 
 
 /// Trims the table for a terminal that is `columns` wide. Drops the [`NORMAL_STATES`] words, and on a narrow
 /// terminal some columns.
-pub fn trim_for_terminal(listing: &mut Listing, columns: u16) {
+pub(crate) fn trim_for_terminal(listing: &mut Listing, columns: u16) {
     for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING_COLUMN)) {
         *state = unusual_states(state);
     }
@@ -61,7 +61,7 @@ fn unusual_states(state: &str) -> String {
 }
 
 /// Returns whether the row of a server or a registered slave shows a running node with nothing to report.
-pub fn is_normal(row: &[String]) -> bool {
+pub(crate) fn is_normal(row: &[String]) -> bool {
     row[STATUS_COLUMN] == State::Running.to_string()
         && unusual_states(&row[RING_COLUMN]).is_empty()
         && row[DETAILS_COLUMN].is_empty()
@@ -69,7 +69,7 @@ pub fn is_normal(row: &[String]) -> bool {
 
 /// Shortens a long list of rows. Unusual rows are kept, and the rest are counted by status, as in `997
 /// servers running`.
-pub fn collapse_rows(
+pub(crate) fn collapse_rows(
     rows: Vec<Vec<String>>,
     noun: &str,
     is_normal: fn(&[String]) -> bool,
@@ -90,7 +90,7 @@ pub fn collapse_rows(
 
 /// Returns the summary of a cluster: whether it is serving, the problems of the cluster and its slaves, and
 /// the commands that fix them.
-pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
+pub(crate) fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
     let of_slaves = slaves.iter().filter(|slave| slave.cluster == cluster.name);
     let mut problems = cluster.troubles.clone();
     problems.extend(of_slaves.flat_map(|slave| slave.troubles.clone()));
@@ -109,7 +109,7 @@ pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
 }
 
 /// Returns the summary of a slave that is shown without its cluster.
-pub fn slave_summary(slave: &SlaveReport) -> String {
+pub(crate) fn slave_summary(slave: &SlaveReport) -> String {
     let summary = match slave.status {
         State::Running if is_backup_node(slave) => format!("slave {} runs as the backup node", slave.id),
         State::Running => format!("slave {} serves its applications", slave.id),
@@ -125,7 +125,7 @@ fn is_backup_node(slave: &SlaveReport) -> bool {
 }
 
 /// Maps a state to the exit status for scripts.
-pub fn exit_of(state: State) -> Exit {
+pub(crate) fn exit_of(state: State) -> Exit {
     match state {
         State::Running | State::Merging | State::Maintenance => Exit::Done,
         State::Degraded => Exit::Degraded,
@@ -134,14 +134,14 @@ pub fn exit_of(state: State) -> Exit {
     }
 }
 
-pub fn cluster_row(cluster: &ClusterReport) -> Vec<String> {
+pub(crate) fn cluster_row(cluster: &ClusterReport) -> Vec<String> {
     let mut row = vec![cluster.name.clone(), cluster.status.to_string()];
     row.resize(COLUMNS.len() - 1, String::new());
     row.push(cluster.words());
     row
 }
 
-pub fn server_row(server: &ServerReport) -> Vec<String> {
+pub(crate) fn server_row(server: &ServerReport) -> Vec<String> {
     let load = server.leads.zip(server.replicas).map(|(led, held)| format!("{led}/{held}"));
     let records = server.said().map(|status| status.tablets.iter().map(|tablet| tablet.records).sum::<u64>());
     vec![
@@ -167,7 +167,7 @@ fn last_seen(silent_s: Option<u64>) -> Option<String> {
     silent_s.map(|silent_s| format!("last seen {} ago", duration(silent_s)))
 }
 
-pub fn slave_row(slave: &SlaveReport) -> Vec<String> {
+pub(crate) fn slave_row(slave: &SlaveReport) -> Vec<String> {
     let mut row = vec![format!("slave {}", slave.id), slave.status.to_string()];
     row.push(slave.address.clone().unwrap_or_default());
     row.resize(COLUMNS.len() - 3, String::new());
@@ -178,7 +178,7 @@ pub fn slave_row(slave: &SlaveReport) -> Vec<String> {
     row
 }
 
-pub fn joined_row(slave: &JoinedSlave) -> Vec<String> {
+pub(crate) fn joined_row(slave: &JoinedSlave) -> Vec<String> {
     let mut row = vec![format!("slave {}", slave.id), slave.status.to_string()];
     row.push(slave.address.clone().unwrap_or_default());
     row.resize(COLUMNS.len() - 1, String::new());
@@ -189,7 +189,7 @@ pub fn joined_row(slave: &JoinedSlave) -> Vec<String> {
 
 /// Returns the row of a connected slave that is in no inventory. Its UUID is too long for the name column, so
 /// it appears with the advice in the last column.
-pub fn unknown_row(slave: &UnknownSlave) -> Vec<String> {
+pub(crate) fn unknown_row(slave: &UnknownSlave) -> Vec<String> {
     let mut row = vec!["slave ?".to_owned(), State::Running.to_string(), slave.address.clone()];
     row.resize(COLUMNS.len() - 1, String::new());
     row.push(slave.notice());
@@ -222,7 +222,7 @@ fn uptime_cell(status: Option<&NodeStatus>) -> String {
 }
 
 /// Converts a report to a document. The daemon's raw status is omitted unless `is_long` is set.
-pub fn document(report: &impl Serialize, is_long: bool) -> serde_yaml::Value {
+pub(crate) fn document(report: &impl Serialize, is_long: bool) -> serde_yaml::Value {
     let mut value = serde_yaml::to_value(report).unwrap_or_default();
     change_mappings(&mut value, if is_long { &expand_configuration } else { &drop_long_field });
     value
@@ -230,7 +230,7 @@ pub fn document(report: &impl Serialize, is_long: bool) -> serde_yaml::Value {
 
 /// Adds `leader_no` beside each `leader` and `meta_leader`. Those fields hold Raft ids, which differ from the
 /// numbers that operators use. `numbers` maps the ids to the numbers.
-pub fn with_leader_numbers(
+pub(crate) fn with_leader_numbers(
     mut document: serde_yaml::Value,
     numbers: &BTreeMap<u64, u32>,
 ) -> serde_yaml::Value {
@@ -275,14 +275,14 @@ fn drop_long_field(fields: &mut serde_yaml::Mapping) {
 }
 
 #[derive(Debug, Serialize)]
-pub struct HostDocument {
+pub(crate) struct HostDocument {
     hostname: String,
     status: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     facts: Option<serde_yaml::Value>,
 }
 impl HostDocument {
-    pub fn new(address: &HostAddress, facts: &HostFacts) -> Self {
+    pub(crate) fn new(address: &HostAddress, facts: &HostFacts) -> Self {
         let mut short = facts.clone();
         short.nodes.clear();
         let mut fields = serde_yaml::to_value(short).ok();
@@ -295,18 +295,18 @@ impl HostDocument {
         }
         HostDocument { hostname: address.to_string(), status: "running".into(), facts: fields }
     }
-    pub fn silent(address: &HostAddress, text: &str) -> Self {
+    pub(crate) fn silent(address: &HostAddress, text: &str) -> Self {
         HostDocument { hostname: address.to_string(), status: text.to_owned(), facts: None }
     }
 }
 
 /// Describes a node by name and state, such as `c0-0 running`.
-pub fn describe_node((name, view): (&NodeName, &NodeView)) -> String {
+pub(crate) fn describe_node((name, view): (&NodeName, &NodeView)) -> String {
     if view.is_removed { format!("{name} removed") } else { format!("{name} {}", state_of(view)) }
 }
 
 /// Summarises a host's reply in one line.
-pub fn describe_view(view: &HostView) -> String {
+pub(crate) fn describe_view(view: &HostView) -> String {
     match view {
         HostView::Facts(facts) if facts.nodes.is_empty() => "answered".into(),
         HostView::Facts(facts) => facts.nodes.iter().map(describe_node).collect::<Vec<_>>().join(", "),

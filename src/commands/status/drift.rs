@@ -14,7 +14,7 @@ use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::ui::{Format, Listing};
 
-pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let mut wanted = requested_scope(&inventory, args)?;
     // A slave that joined with a token is not in the inventory, so it cannot drift from it.

@@ -26,7 +26,7 @@ use dkc_inventory::rollback::RollbackReport;
 use dkc_inventory::status::{ClusterReport, Diagnosis, JoinedSlave, SlaveReport, State, joined_slaves};
 use dkc_inventory::troubles::{Details, Problem};
 
-pub use self::clients::connections;
+pub(crate) use self::clients::connections;
 pub(crate) use self::clients::{client_address, is_host_only};
 use self::workers::NodeWorkers;
 use super::top;
@@ -271,7 +271,7 @@ fn in_full_screen(session: &Session, args: &Args) -> Result<Option<ClusterName>,
 
 /// Returns a cluster's state in one line, such as `c0: running, 3 servers; every tablet has 3 of 3 replicas;
 /// tolerates 1 failure`.
-pub async fn summary_line(session: &mut Session, name: &ClusterName) -> Result<String, CommandError> {
+pub(crate) async fn summary_line(session: &mut Session, name: &ClusterName) -> Result<String, CommandError> {
     let hosts = operation::cluster_hosts("status", &session.inventory()?, name)?;
     // After a change, leaderships may still be moving to the new members, so wait for them.
     let until = Instant::now() + LEADERS_SPREAD_MAX;

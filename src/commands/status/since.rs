@@ -11,7 +11,7 @@ use crate::ui::{Format, Listing, past};
 /// Number of time steps in JSON and YAML output, enough for every minute of a day.
 const JSON_TIME_STEPS: u64 = 24 * 60;
 
-pub async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), CommandError> {
+pub(crate) async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let wanted = requested_scope(&inventory, args)?;
     let format = session.settings.output.filter(|format| *format != Format::Table);

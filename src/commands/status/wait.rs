@@ -13,7 +13,7 @@ const LIMIT_DEFAULT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reads `wait c0 healthy 2m` and `status --wait 2m`.
-pub fn with_time(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+pub(crate) fn with_time(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let Some(at) =
         outline.options.iter().position(|(arg, values)| arg.get_id() == "wait" && values.is_empty())
     else {
@@ -36,7 +36,7 @@ pub fn with_time(mut outline: Outline, context: &Context) -> Result<Vec<Outline>
     Ok(vec![outline])
 }
 
-pub async fn run(
+pub(crate) async fn run(
     session: &mut Session,
     mut args: super::Args,
     mut limit: Option<Duration>,

@@ -10,11 +10,11 @@ use crate::ui::{Listing, numbers};
 
 /// The workers of each node that has reported some.
 #[derive(Default)]
-pub struct NodeWorkers(BTreeMap<NodeName, Vec<WorkerStatus>>);
+pub(crate) struct NodeWorkers(BTreeMap<NodeName, Vec<WorkerStatus>>);
 
 impl NodeWorkers {
     /// Takes the replies to `ControlRequest::Workers`. A node that has refused it is left out.
-    pub fn of(replies: Vec<(NodeName, ControlReply)>) -> NodeWorkers {
+    pub(crate) fn of(replies: Vec<(NodeName, ControlReply)>) -> NodeWorkers {
         let reported = replies.into_iter().filter_map(|(node, reply)| match reply {
             ControlReply::Workers(workers) => Some((node, workers)),
             _ => None,
@@ -23,14 +23,14 @@ impl NodeWorkers {
     }
 
     /// Adds the field `workers` to the document of a node.
-    pub fn add_to(&self, document: &mut serde_yaml::Value, node: Option<NodeName>) {
+    pub(crate) fn add_to(&self, document: &mut serde_yaml::Value, node: Option<NodeName>) {
         if let Some(workers) = node.and_then(|node| self.0.get(&node)) {
             document["workers"] = serde_yaml::to_value(workers).unwrap_or_default();
         }
     }
 
     /// Returns a table that counts each node's workers by state, and names those that have had an error.
-    pub fn table(&self) -> Listing {
+    pub(crate) fn table(&self) -> Listing {
         let mut listing = Listing::new(&["node", "workers", "state", "errors", "last error"]);
         for (node, workers) in &self.0 {
             let mut counts = BTreeMap::<&str, usize>::new();

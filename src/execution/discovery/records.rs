@@ -15,7 +15,7 @@ use crate::hosts::observe;
 use crate::hosts::world::HostDetails;
 
 /// Returns the records of the clusters that have nodes on a host. Earlier releases left none.
-pub async fn read_records(
+pub(crate) async fn read_records(
     session: &Session,
     logins: &Inventory,
     address: &HostAddress,
@@ -31,7 +31,7 @@ pub async fn read_records(
 }
 
 /// Returns whether no host of the inventory has this address or alias.
-pub fn is_free_name(inventory: &Inventory, name: &HostAddress) -> bool {
+pub(crate) fn is_free_name(inventory: &Inventory, name: &HostAddress) -> bool {
     name.as_str() != THIS_MACHINE
         && !inventory
             .hosts
@@ -41,13 +41,13 @@ pub fn is_free_name(inventory: &Inventory, name: &HostAddress) -> bool {
 
 /// The entries of all records that were read. The first entry for a host counts.
 #[derive(Default)]
-pub struct RecordedHosts {
+pub(crate) struct RecordedHosts {
     hosts: BTreeMap<HostAddress, RecordedHost>,
     slaves: BTreeMap<NodeUuid, HostAddress>,
 }
 
 impl RecordedHosts {
-    pub fn add(&mut self, record: HostRecord) {
+    pub(crate) fn add(&mut self, record: HostRecord) {
         for host in record.hosts {
             for slave in &host.slaves {
                 self.slaves.entry(*slave).or_insert_with(|| host.address.clone());
@@ -56,13 +56,13 @@ impl RecordedHosts {
         }
     }
 
-    pub fn host_of_slave(&self, slave: NodeUuid) -> Option<HostAddress> {
+    pub(crate) fn host_of_slave(&self, slave: NodeUuid) -> Option<HostAddress> {
         self.slaves.get(&slave).cloned()
     }
 
     /// Returns the settings for a host that `known` lacks. If no host was recorded with the user of `login`,
     /// the operator has an account of their own, which then applies to every host.
-    pub fn settings(
+    pub(crate) fn settings(
         &self,
         known: &Inventory,
         address: &HostAddress,

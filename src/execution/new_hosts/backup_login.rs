@@ -8,7 +8,7 @@ use crate::local::store::Store;
 use crate::words::target::{Entity, Resolver};
 
 /// Makes these logins available to all backup locations of this process.
-pub fn offer_logins_to_backups(store: Store) {
+pub(crate) fn offer_logins_to_backups(store: Store) {
     dkc_archive::store::set_second_login(Box::new(move |name| ssh_arguments(&store, name)));
 }
 

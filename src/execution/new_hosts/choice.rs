@@ -49,13 +49,13 @@ fn common_bits(one: IpAddr, other: IpAddr) -> Option<u32> {
     }
 }
 
-pub fn host_address(ip: IpAddr) -> HostAddress {
+pub(crate) fn host_address(ip: IpAddr) -> HostAddress {
     ip.to_string().parse().expect("an IP address is a host's address")
 }
 
 /// The addresses that a new host could use.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub(crate) struct Options {
     /// The name or address to which SSH connects.
     pub name: HostAddress,
     /// The addresses of the host to which that name leads its peers.
@@ -71,7 +71,7 @@ pub struct Options {
 
 impl Options {
     /// Returns whether the choice depends on which addresses the peers reach.
-    pub fn needs_test(&self, network: Network) -> bool {
+    pub(crate) fn needs_test(&self, network: Network) -> bool {
         let may_be_private = || !self.has_private_name() && self.candidates.iter().copied().any(is_private);
         self.is_server
             && match network {
@@ -82,7 +82,7 @@ impl Options {
     }
 
     /// Puts the candidates first that resemble the address of a present member.
-    pub fn prefer_network_of(&mut self, member: IpAddr) {
+    pub(crate) fn prefer_network_of(&mut self, member: IpAddr) {
         self.candidates.order_by_key(|ip| std::cmp::Reverse(common_bits(*ip, member)));
     }
 
@@ -122,7 +122,7 @@ impl Options {
 }
 
 /// Returns the address of each host, or `None` for a server's host that has none in the wanted subnet.
-pub fn choose(hosts: &[Options], network: Network) -> Vec<Option<HostAddress>> {
+pub(crate) fn choose(hosts: &[Options], network: Network) -> Vec<Option<HostAddress>> {
     let is_private_network = hosts.iter().all(|host| !host.is_server || host.private().is_some());
     let address_of = |host: &Options| match network {
         Network::Named => Some(host.name.clone()),

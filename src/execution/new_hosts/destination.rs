@@ -101,7 +101,7 @@ impl Destination {
 }
 
 /// Returns the absolute path of a private key, so that it applies in any working directory.
-pub fn key_path(word: &str) -> Result<PathBuf, String> {
+pub(crate) fn key_path(word: &str) -> Result<PathBuf, String> {
     let in_home = word.strip_prefix("~/").and_then(|rest| Some(dkc_platform::names::home()?.join(rest)));
     let path = std::path::absolute(in_home.unwrap_or(word.into())).map_err(|error| error.to_string())?;
     if path.is_file() { Ok(path) } else { Err(format!("{} is not a file", path.display())) }

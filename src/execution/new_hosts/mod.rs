@@ -17,15 +17,15 @@ mod survey;
 use std::collections::BTreeMap;
 
 pub(crate) use backup_login::login_in_location;
-pub use backup_login::offer_logins_to_backups;
-pub use choice::Network;
-pub use destination::{Destination, HostSettings, key_path};
+pub(crate) use backup_login::offer_logins_to_backups;
+pub(crate) use choice::Network;
+pub(crate) use destination::{Destination, HostSettings, key_path};
 use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::{DEFAULT_USER, Inventory};
 use dkc_inventory::observed::{HostView, Silence};
 use dkc_platform::concurrent::join_limited;
-pub use hosts_file::read_hosts_file;
+pub(crate) use hosts_file::read_hosts_file;
 use newcomer::{Contact, Newcomer};
 use peers::Peers;
 
@@ -34,7 +34,7 @@ use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, WIDTH};
 use crate::hosts::world::names::SshAlias;
-pub use crate::hosts::world::ssh_word::split_user;
+pub(crate) use crate::hosts::world::ssh_word::split_user;
 use crate::hosts::world::{HostDetails, World};
 use crate::words::target::{Entity, Resolver};
 
@@ -42,7 +42,7 @@ use crate::words::target::{Entity, Resolver};
 const REGISTERED_USERS_MAX: usize = 2;
 
 /// The hosts that one command names.
-pub struct NewHosts {
+pub(crate) struct NewHosts {
     inventory: Inventory,
     /// The registered hosts that will work with the new ones. Their logins are tried first.
     members: Vec<HostAddress>,
@@ -52,18 +52,18 @@ pub struct NewHosts {
 
 /// Stands for a host whose address may not be known yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HostRef {
+pub(crate) enum HostRef {
     Registered(HostAddress),
     New(usize),
 }
 
 impl NewHosts {
-    pub fn new(inventory: &Inventory, members: Vec<HostAddress>, network: Network) -> NewHosts {
+    pub(crate) fn new(inventory: &Inventory, members: Vec<HostAddress>, network: Network) -> NewHosts {
         NewHosts { inventory: inventory.clone(), members, network, hosts: Vec::new() }
     }
 
     /// Finds each host in the inventory, or else notes it as new. It does not connect.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         session: &Session,
         hosts: Vec<Destination>,
@@ -151,7 +151,7 @@ impl NewHosts {
 
     /// Adds the hosts of these servers, and then makes the edit that `add_servers` returns for their
     /// addresses. Returns both edits as one, and the addresses.
-    pub async fn edit_with_servers(
+    pub(crate) async fn edit_with_servers(
         mut self,
         session: &Session,
         verb: &str,
@@ -174,7 +174,7 @@ impl NewHosts {
         make_edit(&self)
     }
 
-    pub fn address(&self, host: &HostRef) -> HostAddress {
+    pub(crate) fn address(&self, host: &HostRef) -> HostAddress {
         match host {
             HostRef::Registered(address) => address.clone(),
             HostRef::New(at) => self.hosts[*at].address.clone(),
@@ -182,7 +182,7 @@ impl NewHosts {
     }
 
     /// Returns the edit that registers the new hosts.
-    pub fn edit(&self, inventory: &Inventory) -> EditOutcome {
+    pub(crate) fn edit(&self, inventory: &Inventory) -> EditOutcome {
         let mut added = EditOutcome::nothing(inventory);
         for new in self.hosts.iter().filter(|new| !inventory.hosts.contains_key(&new.address)) {
             added.inventory.hosts.insert(new.address.clone(), new.entry.clone());
@@ -192,7 +192,7 @@ impl NewHosts {
     }
 
     /// Logs in to the new hosts and finds their addresses. Fails if a host does not let dkc in.
-    pub async fn meet(&mut self, session: &Session, verb: &str) -> Result<(), CommandError> {
+    pub(crate) async fn meet(&mut self, session: &Session, verb: &str) -> Result<(), CommandError> {
         self.log_in(session, &session.world).await;
         if let Some((address, view)) = self.take_silent().pop_first() {
             return Err(self.refusal(verb, &address, view));
@@ -201,7 +201,7 @@ impl NewHosts {
     }
 
     /// Finds a login for each new host. [`NewHosts::take_silent`] has the failures.
-    pub async fn log_in(&mut self, session: &Session, world: &World) {
+    pub(crate) async fn log_in(&mut self, session: &Session, world: &World) {
         self.hosts.iter().for_each(|new| world.know_host(&new.address, new.details()));
         let keys = self.hosts.iter().map(|new| async move {
             if world.adopt_key_from_ssh(&new.address, &new.entry).await == Some(false) {
@@ -255,7 +255,7 @@ impl NewHosts {
     }
 
     /// Returns the reason for each host that did not let dkc in. Such a host gets the address of its login.
-    pub fn take_silent(&mut self) -> BTreeMap<HostAddress, HostView> {
+    pub(crate) fn take_silent(&mut self) -> BTreeMap<HostAddress, HostView> {
         let mut silent = BTreeMap::new();
         for new in self.hosts.iter_mut().filter(|new| new.open().is_none()) {
             let error = match std::mem::replace(&mut new.contact, Contact::Untried) {
@@ -273,7 +273,7 @@ impl NewHosts {
     }
 
     /// Gives each host that has answered the address at which its peers reach it.
-    pub async fn settle(&mut self, session: &Session, world: &World) -> Result<(), CommandError> {
+    pub(crate) async fn settle(&mut self, session: &Session, world: &World) -> Result<(), CommandError> {
         let open = self.hosts.iter().filter_map(|new| new.open().map(|(host, survey)| (new, host, survey)));
         let peers =
             Peers { world, inventory: &self.inventory, members: &self.members, network: self.network };
@@ -307,7 +307,7 @@ impl NewHosts {
     }
 
     /// Returns the error for a host that [`NewHosts::take_silent`] has reported.
-    pub fn refusal(&self, verb: &str, address: &HostAddress, view: HostView) -> CommandError {
+    pub(crate) fn refusal(&self, verb: &str, address: &HostAddress, view: HostView) -> CommandError {
         let new = self.hosts.iter().find(|new| new.address == *address);
         let (Some(new), HostView::Silent { kind, message }) = (new, view) else {
             return CommandError::bug(format!("{address} is not a new host that is silent"));

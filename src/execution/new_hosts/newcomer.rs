@@ -14,7 +14,7 @@ use crate::hosts::world::names::SshAlias;
 use crate::hosts::world::{Host, HostDetails, World, WorldError};
 
 /// A host that the inventory lacks.
-pub struct Newcomer {
+pub(crate) struct Newcomer {
     pub wanted: Destination,
     /// The name by which commands know the host.
     pub name: HostAddress,
@@ -29,7 +29,7 @@ pub struct Newcomer {
     pub contact: Contact,
 }
 
-pub enum Contact {
+pub(crate) enum Contact {
     Untried,
     Open(Host, Survey),
     /// No key was accepted. `takes_password` says whether sshd offers another way.
@@ -42,7 +42,7 @@ pub enum Contact {
 
 impl Newcomer {
     /// Combines the operator's settings with ssh's configuration, without connecting.
-    pub fn new(
+    pub(crate) fn new(
         wanted: Destination,
         config: Option<&SshAlias>,
         is_server: bool,
@@ -82,13 +82,13 @@ impl Newcomer {
         Ok(new)
     }
 
-    pub fn move_to(&mut self, address: HostAddress) {
+    pub(crate) fn move_to(&mut self, address: HostAddress) {
         let has_alias = self.name != address || self.ssh_address != address;
         self.entry.ssh_alias = has_alias.then(|| self.name.clone());
         self.address = address;
     }
 
-    pub fn details(&self) -> HostDetails {
+    pub(crate) fn details(&self) -> HostDetails {
         let ssh_address = Some(self.ssh_address.clone()).filter(|address| *address != self.address);
         HostDetails {
             name: ssh_address.as_ref().and(self.entry.ssh_alias.clone()),
@@ -100,22 +100,22 @@ impl Newcomer {
     }
 
     /// Returns the names that the host's peers may know, with the preferred one first.
-    pub fn names(&self) -> [&HostAddress; 2] {
+    pub(crate) fn names(&self) -> [&HostAddress; 2] {
         let (typed, of_ssh) = (&self.wanted.name, &self.ssh_address);
         if self.wanted.settings.may_have_nodes { [typed, of_ssh] } else { [of_ssh, typed] }
     }
 
-    pub fn open(&self) -> Option<(&Host, &Survey)> {
+    pub(crate) fn open(&self) -> Option<(&Host, &Survey)> {
         if let Contact::Open(host, survey) = &self.contact { Some((host, survey)) } else { None }
     }
 
     /// Returns whether SSH reached the host through a port of another address.
-    pub fn is_forwarded(&self) -> bool {
+    pub(crate) fn is_forwarded(&self) -> bool {
         self.open().and_then(|(_, survey)| survey.sshd_port).is_some_and(|port| port != self.entry.port)
     }
 
     /// Returns the users for which there is evidence, with the best one first.
-    pub fn known_users(&self, of_cluster: &[String]) -> Vec<String> {
+    pub(crate) fn known_users(&self, of_cluster: &[String]) -> Vec<String> {
         if let Some(user) = &self.wanted.settings.user {
             return vec![user.clone()];
         }
@@ -125,7 +125,7 @@ impl Newcomer {
     }
 
     /// Tries the known users and then the guesses, without a password.
-    pub async fn try_keys(&mut self, world: &World, of_cluster: &[String], guesses: &[String]) {
+    pub(crate) async fn try_keys(&mut self, world: &World, of_cluster: &[String], guesses: &[String]) {
         let known = self.known_users(of_cluster);
         let default_user = [DEFAULT_USER.to_owned()];
         let guesses: &[String] = match (&self.wanted.settings.user, &self.configured_user) {
@@ -168,7 +168,7 @@ impl Newcomer {
     }
 
     /// Returns whether the login works.
-    pub async fn log_in(&mut self, world: &World, user: &str, may_ask_password: bool) -> bool {
+    pub(crate) async fn log_in(&mut self, world: &World, user: &str, may_ask_password: bool) -> bool {
         self.entry.user = user.to_owned();
         self.contact = match world.connect(&self.address, &self.entry, may_ask_password).await {
             Ok(host) => match Survey::of(&host).await {
@@ -188,7 +188,7 @@ impl Newcomer {
     }
 
     /// Describes the host for the plan.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let mut parts = vec![edit::new_host_line(&self.name, &self.entry.user)];
         if self.name != self.ssh_address || self.entry.port != DEFAULT_SSH_PORT {
             parts.push(format!("SSH to {}", model::ssh_name(self.ssh_address.as_str(), self.entry.port)));

@@ -25,7 +25,7 @@ const MEMBERS_MAX: usize = 3;
 /// The most addresses of one host to test.
 const CANDIDATES_MAX: usize = 8;
 
-pub struct Peers<'a> {
+pub(crate) struct Peers<'a> {
     pub world: &'a World,
     pub inventory: &'a Inventory,
     /// The registered hosts that will connect to the new ones.
@@ -38,7 +38,7 @@ type Open<'a> = (&'a Newcomer, &'a Host, &'a Survey);
 
 impl Peers<'_> {
     /// Returns the final address of each host.
-    pub async fn addresses(&self, hosts: &[Open<'_>]) -> Result<Vec<HostAddress>, CommandError> {
+    pub(crate) async fn addresses(&self, hosts: &[Open<'_>]) -> Result<Vec<HostAddress>, CommandError> {
         let is_settled = |(new, _, survey): &Open| {
             new.ssh_address.ip().is_some_and(|ip| is_private(ip) && survey.addresses.contains(&ip))
                 && !new.is_forwarded()

@@ -17,7 +17,7 @@ const REACH: &str =
     concat!(include_str!("../../hosts/observe/scripts/connect.sh"), include_str!("scripts/reach.sh"));
 
 #[derive(Debug, Clone, Default)]
-pub struct Survey {
+pub(crate) struct Survey {
     pub machine: Option<String>,
     /// Whether the host has the account [`DEFAULT_USER`].
     pub has_default_user: bool,
@@ -32,12 +32,12 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub async fn of(host: &Host) -> Result<Survey, WorldError> {
+    pub(crate) async fn of(host: &Host) -> Result<Survey, WorldError> {
         let script = Script::new("the search for addresses", SURVEY, &[DEFAULT_USER], STEP_LIMIT);
         Ok(Survey::parse(&host.must(script).await?.text()))
     }
 
-    pub fn parse(text: &str) -> Survey {
+    pub(crate) fn parse(text: &str) -> Survey {
         let Addresses { all, candidates } = Addresses::parse(text);
         let mut survey = Survey { addresses: all, candidates, ..Survey::default() };
         for (fact, value) in text.lines().filter_map(|line| line.split_once(' ')) {
@@ -54,13 +54,13 @@ impl Survey {
 }
 
 /// Returns the addresses that a name has on this machine.
-pub async fn resolve_here(name: &HostAddress) -> BTreeSet<IpAddr> {
+pub(crate) async fn resolve_here(name: &HostAddress) -> BTreeSet<IpAddr> {
     let found = dkc_platform::names::addresses(name.as_str(), 1).await.unwrap_or_default();
     found.iter().map(std::net::SocketAddr::ip).gather()
 }
 
 /// Returns the addresses that a name has on a host, or `None` if the host cannot tell.
-pub async fn resolve_on(host: &Host, name: &HostAddress) -> Option<BTreeSet<IpAddr>> {
+pub(crate) async fn resolve_on(host: &Host, name: &HostAddress) -> Option<BTreeSet<IpAddr>> {
     let arguments = [name.as_str()];
     let text =
         host.must(Script::new("the lookup of names", RESOLVE, &arguments, STEP_LIMIT)).await.ok()?.text();
@@ -68,7 +68,7 @@ pub async fn resolve_on(host: &Host, name: &HostAddress) -> Option<BTreeSet<IpAd
 }
 
 /// Returns whether the host reaches each target. A target that it cannot test is left out.
-pub async fn reaches(host: &Host, targets: &[NodeAddress]) -> BTreeMap<HostAddress, bool> {
+pub(crate) async fn reaches(host: &Host, targets: &[NodeAddress]) -> BTreeMap<HostAddress, bool> {
     let targets = Vec::from_iter(targets.iter().map(ToString::to_string));
     let arguments = Vec::from_iter(targets.iter().map(String::as_str));
     let output = host.must(Script::new("the test of addresses", REACH, &arguments, STEP_LIMIT)).await;

@@ -81,7 +81,7 @@ async fn on_running<T, F: Future<Output = Result<T, WorldError>>>(
 }
 
 /// Collects the slow commands, hot keys, big keys and busy clients of a cluster from its slaves.
-pub async fn activity(
+pub(crate) async fn activity(
     world: &World,
     inventory: &Inventory,
     observed: &ObservedState,

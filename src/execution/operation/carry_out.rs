@@ -36,7 +36,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Shows the plan, asks for confirmation, runs the steps and records the result in the inventory. A dry run
 /// only shows the plan.
-pub async fn carry_out(
+pub(crate) async fn carry_out(
     session: &mut Session,
     plan: Plan,
     record: InventoryChanges,
@@ -160,7 +160,7 @@ pub(crate) fn check_revocations(plan: &Plan) -> Result<(), CommandError> {
 
 /// Resumes an operation from its journal, with the steps as originally planned. Completed steps are skipped,
 /// except where [`Plan::still_done`] requires a repetition.
-pub async fn resume(session: &mut Session, operation: &str) -> Result<(), CommandError> {
+pub(crate) async fn resume(session: &mut Session, operation: &str) -> Result<(), CommandError> {
     let (journal, recorded) =
         Journal::reopen(&session.store.journal_dir(), operation).map_err(journal_error)?;
     let done = recorded.plan.still_done(recorded.done);

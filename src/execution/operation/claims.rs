@@ -14,7 +14,7 @@ use dkc_inventory::planning::{Action, ClusterAction, Endpoint, HostAction, Plan,
 use crate::local::store::Claim;
 
 /// Returns the claims of the steps that are not in `done`.
-pub fn claims_of(plan: &Plan, inventory: &Inventory, done: &BTreeSet<u32>) -> BTreeSet<Claim> {
+pub(crate) fn claims_of(plan: &Plan, inventory: &Inventory, done: &BTreeSet<u32>) -> BTreeSet<Claim> {
     let left = plan.steps.iter().filter(|step| !done.contains(&step.number));
     let claims = left.flat_map(|step| step_claims(step, inventory));
     claims.chain([Claim::Journal(plan.operation.clone())]).gather()
@@ -22,7 +22,7 @@ pub fn claims_of(plan: &Plan, inventory: &Inventory, done: &BTreeSet<u32>) -> BT
 
 /// Returns the steps after which the plan needs no claim on a cluster. Returns `None` if it needs them until
 /// its end.
-pub fn steps_before_release(plan: &Plan, inventory: &Inventory) -> Option<BTreeSet<u32>> {
+pub(crate) fn steps_before_release(plan: &Plan, inventory: &Inventory) -> Option<BTreeSet<u32>> {
     let is_claiming = |step: &&Step| step_claims(step, inventory).iter().any(Claim::is_on_cluster);
     let last_phase = plan.steps.iter().filter(is_claiming).map(|step| step.phase).max()?;
     let steps = plan.steps.iter().filter(|step| step.phase <= last_phase).map(|step| step.number);

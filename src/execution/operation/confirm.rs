@@ -8,7 +8,7 @@ use crate::execution::session::Session;
 use crate::ui::Format;
 
 /// Prints the plan as the result of a dry run, in the selected output format.
-pub fn show_dry_run(session: &Session, inventory: &Inventory, plan: &Plan) {
+pub(crate) fn show_dry_run(session: &Session, inventory: &Inventory, plan: &Plan) {
     let text = match session.settings.output {
         Some(Format::Json | Format::Jsonl) => {
             serde_json::to_string(plan).map(|text| text + "\n").unwrap_or_default()
@@ -21,7 +21,7 @@ pub fn show_dry_run(session: &Session, inventory: &Inventory, plan: &Plan) {
 }
 
 /// Asks for the confirmation that the plan's danger requires.
-pub fn confirm(session: &Session, plan: &Plan) -> Result<(), CommandError> {
+pub(crate) fn confirm(session: &Session, plan: &Plan) -> Result<(), CommandError> {
     session.ui.offering(plan.text(), || match (plan.danger, &plan.confirm) {
         (Danger::Read, _) => Ok(()),
         (Danger::LosesData, Some(word)) => session.confirm_word(plan.warning(), word),

@@ -12,7 +12,7 @@ use crate::hosts::world::{Host, WorldError};
 use crate::words::target::SelectorMatches;
 
 /// The results of the hosts that succeeded, and the error messages of the others.
-pub struct HostResults<T> {
+pub(crate) struct HostResults<T> {
     pub said: Vec<(HostAddress, T)>,
     pub failures: Vec<String>,
     is_unreachable: bool,
@@ -21,7 +21,7 @@ pub struct HostResults<T> {
 
 impl<T> HostResults<T> {
     /// Returns an error that lists every failure, or `Ok` if all hosts succeeded.
-    pub fn ended(self, verb: &str, code: &'static Code) -> Result<(), CommandError> {
+    pub(crate) fn ended(self, verb: &str, code: &'static Code) -> Result<(), CommandError> {
         if self.failures.is_empty() {
             return Ok(());
         }
@@ -32,7 +32,7 @@ impl<T> HostResults<T> {
 }
 
 /// Runs `act` on the selected hosts, several at a time, and pins any newly accepted host keys.
-pub async fn on_each_host<T>(
+pub(crate) async fn on_each_host<T>(
     session: &Session,
     inventory: &Inventory,
     selectors: &[String],

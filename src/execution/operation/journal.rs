@@ -27,7 +27,7 @@ use crate::errors::{CommandError, Exit};
 const JOURNALS_MAX: usize = 100;
 
 #[derive(Debug, thiserror::Error)]
-pub enum JournalError {
+pub(crate) enum JournalError {
     #[error("cannot {action} the journal {path}: {source}", path = .path.display())]
     File { action: &'static str, path: PathBuf, source: std::io::Error },
     #[error("the journal {path} does not start with a plan", path = .path.display())]
@@ -72,7 +72,7 @@ pub(super) struct Attempt {
 }
 
 /// A journal that is open for appending.
-pub struct Journal {
+pub(crate) struct Journal {
     path: PathBuf,
     file: Mutex<File>,
     /// The steps that were completed since the journal was opened.
@@ -81,7 +81,7 @@ pub struct Journal {
 
 /// The content of a journal.
 #[derive(Debug)]
-pub struct JournalContent {
+pub(crate) struct JournalContent {
     pub plan: Plan,
     pub done: BTreeSet<u32>,
     pub is_complete: bool,
@@ -95,7 +95,7 @@ impl Journal {
     }
 
     /// Creates the journal of a new operation with its plan. Nothing may change before this returns.
-    pub fn create(dir: &Path, plan: &Plan) -> Result<Self, JournalError> {
+    pub(crate) fn create(dir: &Path, plan: &Plan) -> Result<Self, JournalError> {
         let path = path_of(dir, &plan.operation)?;
         create_private_directory(dir).map_err(cannot("make a directory for", dir))?;
         delete_old_journals(dir);
@@ -108,7 +108,7 @@ impl Journal {
     }
 
     /// Reopens the journal of an unfinished operation to append to it.
-    pub fn reopen(dir: &Path, operation: &str) -> Result<(Self, JournalContent), JournalError> {
+    pub(crate) fn reopen(dir: &Path, operation: &str) -> Result<(Self, JournalContent), JournalError> {
         let recorded = read(dir, operation)?;
         let path = path_of(dir, operation)?;
         let mut file = OpenOptions::new().append(true).open(&path).map_err(cannot("open", &path))?;
@@ -121,7 +121,7 @@ impl Journal {
     }
 
     /// Records a step's success or error.
-    pub fn step(&self, number: u32, error: Option<String>) -> Result<(), JournalError> {
+    pub(crate) fn step(&self, number: u32, error: Option<String>) -> Result<(), JournalError> {
         let is_done = error.is_none();
         self.write(&Line::Step { number, error })?;
         self.completed.send_if_modified(|completed| is_done && completed.insert(number));
@@ -138,17 +138,17 @@ impl Journal {
     }
 
     /// Watches the steps that are completed from now on.
-    pub fn watch_completed(&self) -> watch::Receiver<BTreeSet<u32>> {
+    pub(crate) fn watch_completed(&self) -> watch::Receiver<BTreeSet<u32>> {
         self.completed.subscribe()
     }
 
     /// Records the generation of the pair whose roles the plan changes.
-    pub fn note_pair_generation(&self, generation: u64) -> Result<(), JournalError> {
+    pub(crate) fn note_pair_generation(&self, generation: u64) -> Result<(), JournalError> {
         if generation == 0 { Ok(()) } else { self.write(&Line::PairGeneration(generation)) }
     }
 
     /// Records the end of the operation. If this line is lost, `resume` finds nothing left to do.
-    pub fn end(&self, is_complete: bool) {
+    pub(crate) fn end(&self, is_complete: bool) {
         let _ = self.write(&Line::End { is_complete });
     }
 
@@ -161,7 +161,7 @@ impl Journal {
 }
 
 /// Reads the journal of an operation.
-pub fn read(dir: &Path, operation: &str) -> Result<JournalContent, JournalError> {
+pub(crate) fn read(dir: &Path, operation: &str) -> Result<JournalContent, JournalError> {
     let path = path_of(dir, operation)?;
     let text = std::fs::read_to_string(&path).map_err(cannot("read", &path))?;
     let mut lines = text.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
@@ -189,13 +189,13 @@ fn attempts(path: &Path) -> Result<BTreeMap<u32, Option<Attempt>>, JournalError>
 }
 
 /// Returns the operations of all readable journals, newest first.
-pub fn past(dir: &Path) -> Vec<PastPlan> {
+pub(crate) fn past(dir: &Path) -> Vec<PastPlan> {
     let read = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
     read.map(|JournalContent { plan, done, .. }| PastPlan::new(plan, done)).collect()
 }
 
 /// Returns the newest operation in these journals that has created the ring of a cluster.
-pub fn last_bootstrap(dir: &Path, cluster: &ClusterName) -> Option<Bootstrap> {
+pub(crate) fn last_bootstrap(dir: &Path, cluster: &ClusterName) -> Option<Bootstrap> {
     let has_bootstrapped = |name: &String| {
         read(dir, name).is_ok_and(|JournalContent { plan, done, .. }| {
             plan.steps.iter().any(|step| {
@@ -213,7 +213,7 @@ pub fn last_bootstrap(dir: &Path, cluster: &ClusterName) -> Option<Bootstrap> {
 impl JournalContent {
     /// Returns the id of the newest unfinished operation that can be resumed. That requires an unchanged
     /// inventory. An operation that ended without completing or attempting any step does not count.
-    pub fn last_open(dir: &Path, now: Generation) -> Option<String> {
+    pub(crate) fn last_open(dir: &Path, now: Generation) -> Option<String> {
         let has_attempt =
             |name: &str| path_of(dir, name).and_then(|path| attempts(&path)).is_ok_and(|all| !all.is_empty());
         let is_open = |name: &String| {
@@ -233,7 +233,11 @@ impl JournalContent {
 
     /// Returns the plan of the newest operation that matches `matches_plan`, if it can be resumed. Older
     /// matches are ignored, because the newer plan already took their effects into account.
-    pub fn newest_if_open(dir: &Path, now: Generation, matches_plan: impl Fn(&Plan) -> bool) -> Option<Plan> {
+    pub(crate) fn newest_if_open(
+        dir: &Path,
+        now: Generation,
+        matches_plan: impl Fn(&Plan) -> bool,
+    ) -> Option<Plan> {
         let mut recorded = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
         let newest = recorded.find(|recorded| !recorded.was_refused() && matches_plan(&recorded.plan))?;
         newest.is_unfinished(now).then_some(newest.plan)
@@ -248,7 +252,7 @@ impl JournalContent {
     }
 
     /// Returns the id of the operation to resume, if `result` says that a command was only partly applied.
-    pub fn cut_off(dir: &Path, now: Generation, result: &Result<(), CommandError>) -> Option<String> {
+    pub(crate) fn cut_off(dir: &Path, now: Generation, result: &Result<(), CommandError>) -> Option<String> {
         let is_partly = result.as_ref().is_err_and(|error| error.exit == Exit::PartlyApplied);
         is_partly.then(|| JournalContent::last_open(dir, now)).flatten()
     }
@@ -256,7 +260,7 @@ impl JournalContent {
 
 /// Returns the pair's generation at the time of the plan, or `None` if the plan is outdated. Earlier releases
 /// did not record it, so their plans are valid only for a pair that has never had a promotion.
-pub fn pair_generation(dir: &Path, operation: &str) -> Option<u64> {
+pub(crate) fn pair_generation(dir: &Path, operation: &str) -> Option<u64> {
     let text = std::fs::read_to_string(path_of(dir, operation).ok()?).ok()?;
     let mut generation = 0;
     for line in text.lines().skip(1).filter_map(|line| serde_json::from_str::<Line>(line).ok()) {
@@ -276,7 +280,7 @@ pub(crate) fn is_outdated(dir: &Path, operation: &str) -> bool {
 
 /// Marks the unfinished operations that match `is_selected`, so that they cannot be resumed. The journals
 /// keep their times, which give the order of the operations.
-pub fn mark_outdated(dir: &Path, is_selected: impl Fn(&JournalContent) -> bool) {
+pub(crate) fn mark_outdated(dir: &Path, is_selected: impl Fn(&JournalContent) -> bool) {
     for name in newest_first(dir) {
         let is_open = read(dir, &name).is_ok_and(|recorded| !recorded.is_complete && is_selected(&recorded));
         if is_open
@@ -334,7 +338,7 @@ pub(super) mod tests {
     }
 
     /// Returns a plan with one phase for each action.
-    pub fn plan_of(operation: &str, actions: Vec<Action>) -> Plan {
+    pub(crate) fn plan_of(operation: &str, actions: Vec<Action>) -> Plan {
         let step = |(number, action)| Step::new(number, number, "h".parse().unwrap(), None, action);
         let steps: Vec<Step> = (1..).zip(actions).map(step).collect();
         let plan = serde_json::json!({

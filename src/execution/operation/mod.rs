@@ -33,32 +33,32 @@ mod steps;
 
 use std::collections::BTreeSet;
 
-pub use activity::activity;
+pub(crate) use activity::activity;
 pub(crate) use activity::{ask_running, call_running, figures_of};
 pub(crate) use carry_out::{approve, carry_out_approved, carry_out_with, check_revocations};
-pub use carry_out::{carry_out, resume};
+pub(crate) use carry_out::{carry_out, resume};
 pub(crate) use claims::cluster_at;
 pub(crate) use details::details;
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::{Operation, PlanRefusals, Target};
-pub use each_host::{HostResults, on_each_host};
+pub(crate) use each_host::{HostResults, on_each_host};
 pub(crate) use host_facts::complete_inventory;
-pub use journal::{JournalContent, past};
+pub(crate) use journal::{JournalContent, past};
 pub(crate) use journal::{is_outdated, mark_outdated};
-pub use observe::{observe, observe_planned, observe_provisional, observe_scope, pin_learned};
-pub use recall::recall;
-pub use record::InventoryChanges;
+pub(crate) use observe::{observe, observe_planned, observe_provisional, observe_scope, pin_learned};
+pub(crate) use recall::recall;
+pub(crate) use record::InventoryChanges;
 pub(crate) use steps::{SNAPSHOT_TIMEOUT, ask_layout, new_snapshot_id, trial_restore};
-pub use steps::{STAGED_ANCHORS, STAGED_NODE, log, stop_service};
+pub(crate) use steps::{STAGED_ANCHORS, STAGED_NODE, log, stop_service};
 
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
 use crate::hosts::world::WorldError;
 
 /// Creates an operation with a random id and the session's command line.
-pub fn begin(session: &Session) -> Operation {
+pub(crate) fn begin(session: &Session) -> Operation {
     let id = format!("op-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);
     // Confirmation flags are not part of the command.
     let is_kept = |word: &&str| !matches!(*word, "--yes" | "-y" | "--dry-run" | "--exit-code");
@@ -113,7 +113,7 @@ fn all_servers(cluster: &ClusterName) -> Target {
 
 /// Makes the first contact with the hosts of these nodes, for commands without a plan. It asks about their
 /// new host keys in one question. The login to each host happens when the command first uses that host.
-pub async fn connect(session: &Session, inventory: &Inventory, nodes: &[NodeName]) {
+pub(crate) async fn connect(session: &Session, inventory: &Inventory, nodes: &[NodeName]) {
     session.world.expect(inventory.hosts.iter());
     let hosts = inventory.hosts_of(nodes);
     session.world.meet(inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address))).await;
@@ -121,7 +121,7 @@ pub async fn connect(session: &Session, inventory: &Inventory, nodes: &[NodeName
 
 /// Queries all nodes concurrently, and pins any newly accepted host keys. Returns the answers, and an error
 /// message for each node that failed.
-pub async fn ask_each<'n, T, F>(
+pub(crate) async fn ask_each<'n, T, F>(
     session: &Session,
     nodes: &'n [NodeName],
     query: impl Fn(&'n NodeName) -> F,
@@ -142,7 +142,7 @@ where
 }
 
 /// Converts a host error that occurred outside a plan into a command error.
-pub fn world_error(error: WorldError) -> CommandError {
+pub(crate) fn world_error(error: WorldError) -> CommandError {
     match crate::hosts::observe::silence(error) {
         dkc_inventory::observed::HostView::Silent { kind, message } => unreachable_error(kind, message),
         dkc_inventory::observed::HostView::Facts(_) => CommandError::bug("an error yields facts"),
@@ -163,6 +163,6 @@ pub(crate) fn unreachable_error(kind: dkc_inventory::observed::Silence, message:
 }
 
 /// Returns a function that converts a refusal into a command error, prefixed with `verb`.
-pub fn refused(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
+pub(crate) fn refused(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
     move |refused| CommandError::refused(verb, &refused)
 }

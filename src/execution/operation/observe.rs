@@ -27,14 +27,14 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RING_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Observes the hosts and pins any newly accepted host keys. Returns the updated inventory and the facts.
-pub async fn observe(
+pub(crate) async fn observe(
     session: &mut Session,
     hosts: impl IntoIterator<Item = HostAddress>,
 ) -> Result<(Inventory, ObservedState), CommandError> {
     observe_scope(session, Scope::of(hosts, session.timeout())).await
 }
 
-pub async fn observe_scope(
+pub(crate) async fn observe_scope(
     session: &mut Session,
     scope: Scope,
 ) -> Result<(Inventory, ObservedState), CommandError> {
@@ -65,7 +65,7 @@ async fn observe_settled(session: &Session, inventory: &Inventory, scope: Scope)
 ///
 /// Refuses if the inventory on disk has changed in the meantime, because saving the edit would overwrite that
 /// change.
-pub async fn observe_planned(
+pub(crate) async fn observe_planned(
     session: &mut Session,
     verb: &str,
     edited: EditOutcome,
@@ -117,7 +117,7 @@ fn refuse_new_roots(verb: &str, saved: &Inventory, observed: &ObservedState) -> 
 
 /// Observes the hosts for an inventory that has not been saved. Returns the inventory on disk, `planned` with
 /// the newly accepted host keys, and the facts.
-pub async fn observe_provisional(
+pub(crate) async fn observe_provisional(
     session: &mut Session,
     planned: &Inventory,
     scope: Scope,
@@ -148,7 +148,11 @@ pub async fn observe_provisional(
 
 /// Returns the newest ring version that the plan's servers report now. Returns `None` if the plan does not
 /// depend on the ring or no server answers.
-pub async fn ring_version_now(session: &Session, inventory: &Inventory, plan: &Plan) -> Option<RingVersion> {
+pub(crate) async fn ring_version_now(
+    session: &Session,
+    inventory: &Inventory,
+    plan: &Plan,
+) -> Option<RingVersion> {
     plan.ring_version?;
     let queries = own_endpoints(plan).into_iter().map(|endpoint| async move {
         Some(status_of(session, inventory, &endpoint, RING_VERSION_TIMEOUT).await?.ring_version)
@@ -183,7 +187,7 @@ pub(super) async fn status_of(
 }
 
 /// Writes newly accepted host keys into the inventory and returns it.
-pub fn pin_learned(session: &Session) -> Result<Inventory, CommandError> {
+pub(crate) fn pin_learned(session: &Session) -> Result<Inventory, CommandError> {
     pin_host_keys(session, session.world.take_learned_keys())
 }
 

@@ -14,7 +14,7 @@ use crate::hosts::observe::{WIDTH, home_of};
 use crate::local::store::audit::AuditEntry;
 
 /// Returns the history of the cluster's `nodes` for the period `since`, divided into about `steps` intervals.
-pub async fn recall(
+pub(crate) async fn recall(
     session: &Session,
     inventory: &Inventory,
     (name, nodes): (&ClusterName, &[NodeName]),

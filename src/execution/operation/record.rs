@@ -12,7 +12,7 @@ use crate::local::store::InventoryGuard;
 
 /// The changes to write into the inventory after a plan has been carried out.
 #[derive(Debug, Clone, Default)]
-pub struct InventoryChanges {
+pub(crate) struct InventoryChanges {
     pub deployed: Vec<NodeName>,
     pub forgotten: Vec<NodeName>,
     pub founded: Vec<ClusterName>,
@@ -27,7 +27,7 @@ pub struct InventoryChanges {
 
 impl InventoryChanges {
     /// Derives the changes from the plan's steps, for example for a resumed operation.
-    pub fn of_plan(plan: &Plan) -> InventoryChanges {
+    pub(crate) fn of_plan(plan: &Plan) -> InventoryChanges {
         // The renaming that follows a move writes the same files again, and records them.
         if planning::layout::move_of(plan).is_some() {
             return InventoryChanges::default();
@@ -51,7 +51,7 @@ impl InventoryChanges {
 
     /// Saves the edit in `first`, if there is one, and returns the inventory that the steps use. Refuses if
     /// `now` is not the inventory from which the plan was made.
-    pub fn begin(
+    pub(crate) fn begin(
         &self,
         locked: &InventoryGuard,
         plan: &Plan,
@@ -104,7 +104,7 @@ impl InventoryChanges {
     }
 
     /// Returns the inventory with the changes applied. Its generation advances only if something changed.
-    pub fn apply(&self, inventory: &Inventory) -> Inventory {
+    pub(crate) fn apply(&self, inventory: &Inventory) -> Inventory {
         let bootstrapped =
             |inventory: Inventory, name: &ClusterName| edit::record_founded(&inventory, name).inventory;
         let left = |inventory: Inventory, node: &NodeName| match node {

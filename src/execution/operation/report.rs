@@ -13,7 +13,7 @@ use crate::hosts::world::WorldError;
 
 /// Returns `Ok` if all steps completed. Otherwise, returns an error with the failures, each host's progress
 /// and the command that continues the operation.
-pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), CommandError> {
+pub(crate) fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), CommandError> {
     if report.is_complete(plan) {
         return Ok(());
     }
@@ -73,7 +73,7 @@ pub fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(),
 }
 
 /// Returns a function that converts the refusal of a confirmed plan into an error, prefixed with `verb`.
-pub fn no_longer_safe(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
+pub(crate) fn no_longer_safe(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
     move |refusals| super::refused(verb)(refusals).cause("the cluster has changed since the plan was shown")
 }
 
@@ -118,7 +118,7 @@ fn progress_summary(plan: &Plan, report: &Report) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
-pub fn journal_error(error: JournalError) -> CommandError {
+pub(crate) fn journal_error(error: JournalError) -> CommandError {
     let code = match &error {
         JournalError::BadName(_) | JournalError::NoPlan { .. } => &codes::UNKNOWN_OPERATION,
         JournalError::File { action: "read", source, .. }

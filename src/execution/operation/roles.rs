@@ -29,12 +29,12 @@ fn servers_of(step: &Step) -> Vec<&Endpoint> {
 }
 
 /// Returns whether a step that is not in `done` changes a role.
-pub fn changes_roles(plan: &Plan, done: &BTreeSet<u32>) -> bool {
+pub(crate) fn changes_roles(plan: &Plan, done: &BTreeSet<u32>) -> bool {
     plan.steps.iter().any(|step| !done.contains(&step.number) && !servers_of(step).is_empty())
 }
 
 /// Asks the servers for the generation of the pair whose roles the plan changes. It is 0 without a pair.
-pub async fn pair_generation(session: &Session, inventory: &Inventory, plan: &Plan) -> u64 {
+pub(crate) async fn pair_generation(session: &Session, inventory: &Inventory, plan: &Plan) -> u64 {
     let servers: BTreeSet<&Endpoint> = plan.steps.iter().flat_map(servers_of).gather();
     let queries = servers.into_iter().map(|endpoint| async move {
         let status = status_of(session, inventory, endpoint, session.timeout()).await?;
@@ -44,7 +44,7 @@ pub async fn pair_generation(session: &Session, inventory: &Inventory, plan: &Pl
 }
 
 /// Returns the refusal of `verb` for a plan whose pair has moved on.
-pub fn outdated_error(verb: &str, plan: &Plan) -> CommandError {
+pub(crate) fn outdated_error(verb: &str, plan: &Plan) -> CommandError {
     CommandError::unchanged(&codes::STALE_RING, format!("{verb}: other role changes have followed this plan"))
         .next(format!("standby status; to make a new plan: {}", plan.command))
 }

@@ -17,7 +17,7 @@ use super::survey::{LinkFault, Survey};
 const NAMED_MAX: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Link,
     ForeignAddress,
     SameMachine,
@@ -25,7 +25,7 @@ pub enum Kind {
 }
 
 #[derive(Debug)]
-pub struct Fault {
+pub(crate) struct Fault {
     pub kind: Kind,
     /// The hosts involved, starting with the host at fault.
     pub hosts: Vec<HostAddress>,
@@ -34,7 +34,11 @@ pub struct Fault {
 }
 
 /// Finds the servers that depend on a translation of their addresses. `saved` is the inventory on disk.
-pub fn of_addresses(survey: &Survey, saved: &Inventory, servers: &BTreeSet<NodeAddress>) -> Vec<Fault> {
+pub(crate) fn of_addresses(
+    survey: &Survey,
+    saved: &Inventory,
+    servers: &BTreeSet<NodeAddress>,
+) -> Vec<Fault> {
     let fault = |host: &HostAddress| {
         let machine = survey.machines.get(host)?;
         let (ip, own) = (machine.foreign_address()?, &machine.candidates);
@@ -50,7 +54,11 @@ pub fn of_addresses(survey: &Survey, saved: &Inventory, servers: &BTreeSet<NodeA
 }
 
 /// Finds the hosts of a cluster's servers that look independent, but fail together.
-pub fn of_machines(survey: &Survey, cluster: &ClusterName, servers: &BTreeSet<NodeAddress>) -> Vec<Fault> {
+pub(crate) fn of_machines(
+    survey: &Survey,
+    cluster: &ClusterName,
+    servers: &BTreeSet<NodeAddress>,
+) -> Vec<Fault> {
     let known = hosts_of(servers).into_iter().filter_map(|host| survey.machines.get_key_value(host));
     let (known, mut faults) = (Vec::from_iter(known), Vec::new());
     for (kind, relation) in
@@ -76,7 +84,7 @@ pub fn of_machines(survey: &Survey, cluster: &ClusterName, servers: &BTreeSet<No
 
 /// Groups the broken links by the host that takes part in most of them. A tie goes to the receiving host,
 /// because most firewalls filter incoming connections.
-pub fn of_links(broken: &BTreeMap<Link, LinkFault>, observed: &ObservedState) -> Vec<Fault> {
+pub(crate) fn of_links(broken: &BTreeMap<Link, LinkFault>, observed: &ObservedState) -> Vec<Fault> {
     let (mut left, mut faults) = (Vec::from_iter(broken), Vec::new());
     loop {
         let mut counts: BTreeMap<&HostAddress, (usize, usize)> = BTreeMap::new();
@@ -130,7 +138,7 @@ fn hosts_of(servers: &BTreeSet<NodeAddress>) -> BTreeSet<&HostAddress> {
 }
 
 /// Names the first few items, and counts the others.
-pub fn listed(items: impl IntoIterator<Item = impl Display + Ord>) -> String {
+pub(crate) fn listed(items: impl IntoIterator<Item = impl Display + Ord>) -> String {
     let items = BTreeSet::from_iter(items);
     let named = join(items.iter().take(NAMED_MAX), ", ");
     match items.len().saturating_sub(NAMED_MAX) {

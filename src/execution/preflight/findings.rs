@@ -14,7 +14,7 @@ use super::survey::{Survey, is_own_machine, server_addresses, survey};
 use crate::hosts::world::World;
 
 /// Checks the observed hosts of the selected clusters, and removes the findings that the results disprove.
-pub async fn complete_findings(
+pub(crate) async fn complete_findings(
     world: &World,
     inventory: &Inventory,
     observed: &ObservedState,

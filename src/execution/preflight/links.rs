@@ -13,13 +13,13 @@ const TARGETS_MAX: usize = 128;
 
 /// The path from a host to a server's port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Link {
+pub(crate) struct Link {
     pub from: HostAddress,
     pub to: NodeAddress,
 }
 
 /// Returns the paths from the hosts to the servers on other hosts, or an evenly spread sample of them.
-pub fn between(hosts: &BTreeSet<HostAddress>, servers: &BTreeSet<NodeAddress>) -> Vec<Link> {
+pub(crate) fn between(hosts: &BTreeSet<HostAddress>, servers: &BTreeSet<NodeAddress>) -> Vec<Link> {
     let servers = Vec::from_iter(servers);
     let total = ALL_LINKS_MAX.max(2 * servers.len());
     let count = total.div_ceil(hosts.len().max(1)).clamp(TARGETS_MIN, TARGETS_MAX).min(servers.len());

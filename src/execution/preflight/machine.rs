@@ -10,7 +10,7 @@ use crate::hosts::observe::addresses::Addresses;
 
 /// The output of `scripts/machine.sh`. It has no machine id and no host key, because clones share both.
 #[derive(Debug, Default)]
-pub struct Machine {
+pub(crate) struct Machine {
     boot_id: Option<String>,
     network_namespace: Option<String>,
     /// The addresses on which a program can listen, each with the length of its prefix.
@@ -26,7 +26,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn parse(host: &HostAddress, text: &str) -> Machine {
+    pub(crate) fn parse(host: &HostAddress, text: &str) -> Machine {
         let mut machine = Machine {
             resolved: host.ip().into_iter().gather(),
             candidates: Addresses::parse(text).candidates,
@@ -51,19 +51,19 @@ impl Machine {
         machine
     }
 
-    pub fn is_identified(&self) -> bool {
+    pub(crate) fn is_identified(&self) -> bool {
         self.boot_id.is_some() && self.network_namespace.is_some() && !self.local.is_empty()
     }
 
     /// Copies of a running virtual machine differ only in their addresses.
-    pub fn is_same(&self, other: &Machine) -> bool {
+    pub(crate) fn is_same(&self, other: &Machine) -> bool {
         self.has_boot_id_of(other)
             && self.network_namespace == other.network_namespace
             && self.local == other.local
     }
 
     /// Returns whether the two hosts are separate containers on one kernel, or a container and its host.
-    pub fn shares_kernel(&self, other: &Machine) -> bool {
+    pub(crate) fn shares_kernel(&self, other: &Machine) -> bool {
         self.has_boot_id_of(other) && self.network_namespace != other.network_namespace
     }
 
@@ -72,14 +72,14 @@ impl Machine {
     }
 
     /// Returns whether a program listens on this port of the host's address.
-    pub fn listens_on(&self, port: u16) -> bool {
+    pub(crate) fn listens_on(&self, port: u16) -> bool {
         let is_own =
             |ip: IpAddr| ip.is_unspecified() || self.resolved.is_empty() || self.resolved.contains(&ip);
         self.sockets.iter().any(|socket| socket.port() == port && is_own(socket.ip()))
     }
 
     /// Returns the host's address if no program on the host can listen on it.
-    pub fn foreign_address(&self) -> Option<IpAddr> {
+    pub(crate) fn foreign_address(&self) -> Option<IpAddr> {
         let is_local = |ip: &IpAddr| self.local.iter().any(|prefix| contains(*prefix, ip.to_canonical()));
         // A readable table has at least the loopback address.
         let is_known = self.local.iter().any(|(ip, _)| ip.is_ipv4()) && !self.binds_any_address;

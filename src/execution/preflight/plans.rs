@@ -27,7 +27,7 @@ const FAULTS_SHOWN_MAX: usize = 8;
 
 /// Checks the hosts on which the plan installs nodes. Faults that do not refuse the plan join its impact.
 /// `edited` is the inventory that the plan saves before its first step, if any.
-pub async fn check_plan(
+pub(crate) async fn check_plan(
     session: &Session,
     plan: &mut Plan,
     edited: Option<&Inventory>,

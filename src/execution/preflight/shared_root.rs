@@ -11,7 +11,7 @@ use crate::hosts::world::{STEP_LIMIT, Script, World};
 const SCRIPT: &str = include_str!("scripts/shared_root.sh");
 
 /// Returns two hosts that share their root. Each host leaves a temporary file, and looks for the others'.
-pub async fn find<'h>(
+pub(crate) async fn find<'h>(
     world: &World,
     roots: &'h BTreeMap<HostAddress, String>,
 ) -> Option<(&'h HostAddress, &'h HostAddress)> {

@@ -21,7 +21,7 @@ const SYSTEM_SLICE: &str = "/system.slice/system-dkcd.slice";
 /// on the operator's own machine stays small.
 ///
 /// If a host was not `observed`, only the limits of the whole host and of its system services count.
-pub async fn measure(
+pub(crate) async fn measure(
     session: &Session,
     inventory: &Inventory,
     observed: Option<&ObservedState>,
@@ -55,7 +55,7 @@ fn parse(reports: &[(HostAddress, String)]) -> HostSizes {
 }
 
 /// Adds the sizes of a cluster to the edit, unless one of its servers is installed already.
-pub async fn fit_new_cluster(
+pub(crate) async fn fit_new_cluster(
     session: &Session,
     edited: EditOutcome,
     observed: &ObservedState,
@@ -74,7 +74,7 @@ pub async fn fit_new_cluster(
 }
 
 /// Returns the advice of `check` about the sizes of a cluster.
-pub async fn size_findings(
+pub(crate) async fn size_findings(
     session: &Session,
     inventory: &Inventory,
     observed: &ObservedState,

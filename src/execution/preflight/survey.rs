@@ -29,7 +29,7 @@ const STOP_LISTENERS: &str = include_str!("scripts/stop_listeners.sh");
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LinkFault {
+pub(crate) enum LinkFault {
     /// A connection times out or has no route.
     Blocked,
     /// A connection is refused, although a program listens on the port.
@@ -39,18 +39,18 @@ pub enum LinkFault {
 
 /// The results of the tests. Hosts that gave no answer are missing.
 #[derive(Debug, Default)]
-pub struct Survey {
+pub(crate) struct Survey {
     pub machines: BTreeMap<HostAddress, Machine>,
     pub broken: BTreeMap<Link, LinkFault>,
 }
 
 /// Returns whether the host is the operator's own machine, where several servers run on purpose.
-pub fn is_own_machine(inventory: &Inventory, host: &HostAddress) -> bool {
+pub(crate) fn is_own_machine(inventory: &Inventory, host: &HostAddress) -> bool {
     inventory.host(host).is_some_and(|entry| entry.local) || host.ip().is_some_and(|ip| ip.is_loopback())
 }
 
 /// Returns the addresses of the servers among the nodes.
-pub fn server_addresses<'a>(
+pub(crate) fn server_addresses<'a>(
     inventory: &Inventory,
     nodes: impl IntoIterator<Item = &'a NodeName>,
 ) -> BTreeSet<NodeAddress> {
@@ -62,7 +62,7 @@ pub fn server_addresses<'a>(
 }
 
 /// Describes the hosts and tests the links. The `uninstalled` servers get temporary listeners.
-pub async fn survey(
+pub(crate) async fn survey(
     world: &World,
     hosts: &BTreeSet<HostAddress>,
     links: &BTreeSet<Link>,
@@ -157,12 +157,14 @@ async fn describe(host: &Host, address: &HostAddress, ports: &[u16], lifetime_s:
     Some(Machine::parse(address, &run(host, MACHINE, arguments).await?))
 }
 
-pub async fn run(host: &Host, text: &str, arguments: Vec<String>) -> Option<String> {
+pub(crate) async fn run(host: &Host, text: &str, arguments: Vec<String>) -> Option<String> {
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
     let script = Script::new("the check of the network", text, &arguments, SCRIPT_TIMEOUT);
     Some(host.must(script).await.ok()?.text())
 }
 
-pub async fn concurrently<T: Send>(jobs: impl Iterator<Item = impl Future<Output = T> + Send>) -> Vec<T> {
+pub(crate) async fn concurrently<T: Send>(
+    jobs: impl Iterator<Item = impl Future<Output = T> + Send>,
+) -> Vec<T> {
     join_limited(WIDTH, jobs).await
 }

@@ -11,7 +11,7 @@ const INNER_INTERFACES: [&str; 12] =
     ["lo", "docker", "br-", "virbr", "cni", "flannel", "cali", "cilium", "kube", "lxc", "lxd", "podman"];
 
 #[derive(Default)]
-pub struct Addresses {
+pub(crate) struct Addresses {
     pub all: BTreeSet<IpAddr>,
     /// The lasting addresses that other hosts may reach, with the most likely one first.
     pub candidates: Vec<IpAddr>,
@@ -19,7 +19,7 @@ pub struct Addresses {
 
 impl Addresses {
     /// Ignores the lines of other scripts.
-    pub fn parse(text: &str) -> Addresses {
+    pub(crate) fn parse(text: &str) -> Addresses {
         let mut found = Addresses::default();
         for line in text.lines() {
             let mut words = line.split(' ');
@@ -36,7 +36,7 @@ impl Addresses {
     }
 }
 
-pub fn is_link_local(ip: IpAddr) -> bool {
+pub(crate) fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),

@@ -32,7 +32,7 @@ struct Answer {
     is_doubtful: bool,
 }
 
-pub struct Answers<'a> {
+pub(crate) struct Answers<'a> {
     world: &'a World,
     inventory: &'a Inventory,
     daemons: &'a Daemons,
@@ -51,7 +51,7 @@ fn is_disconnected(view: &HostView) -> bool {
 }
 
 impl<'a> Answers<'a> {
-    pub fn new(
+    pub(crate) fn new(
         world: &'a World,
         inventory: &'a Inventory,
         daemons: &'a Daemons,
@@ -60,7 +60,7 @@ impl<'a> Answers<'a> {
         Answers { world, inventory, daemons, detector, began: Instant::now(), all: Mutex::default() }
     }
 
-    pub fn add(&self, address: &HostAddress, view: HostView) {
+    pub(crate) fn add(&self, address: &HostAddress, view: HostView) {
         if let HostView::Facts(facts) = &view {
             self.detector.learn(address, facts);
         }
@@ -68,7 +68,7 @@ impl<'a> Answers<'a> {
     }
 
     /// Asks the servers repeatedly, so that the detector learns of a host that has just died.
-    pub async fn keep_current(&self) {
+    pub(crate) async fn keep_current(&self) {
         loop {
             sleep(AGE_MAX / 2).await;
             self.refresh().await;
@@ -77,7 +77,7 @@ impl<'a> Answers<'a> {
 
     /// Returns the answers. With `awaits_notice`, the servers first get the time to notice a host that has
     /// failed at the start of the observation.
-    pub async fn finish(self, awaits_notice: bool) -> ObservedState {
+    pub(crate) async fn finish(self, awaits_notice: bool) -> ObservedState {
         let is_seen_up = |(address, answer): (&HostAddress, &Answer)| {
             is_disconnected(&answer.view) && self.detector.is_reported_up(address) == Some(true)
         };

@@ -12,18 +12,18 @@ use x509_parser::prelude::X509Certificate;
 
 /// Returns the whole days until the first certificate of a PEM text expires. The result is negative after
 /// expiry.
-pub fn days_left(pem: &str) -> Option<i64> {
+pub(crate) fn days_left(pem: &str) -> Option<i64> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
     days_until(pem.parse_x509().ok()?.validity().not_after.timestamp())
 }
 
 /// Returns the whole days until a time that is given in seconds since the Unix epoch.
-pub fn days_until(end_s: i64) -> Option<i64> {
+pub(crate) fn days_until(end_s: i64) -> Option<i64> {
     Some(end_s.checked_mul(1000)?.checked_sub(jiff::Timestamp::now().as_millisecond())? / 86_400_000)
 }
 
 /// Summarises a node's certificate chain: its leaf, and the server's issuer if one signed the leaf.
-pub fn view(chain_pem: &str) -> Option<CertificateView> {
+pub(crate) fn view(chain_pem: &str) -> Option<CertificateView> {
     let chain: Vec<Pem> = Pem::iter_from_buffer(chain_pem.as_bytes()).collect::<Result<_, _>>().ok()?;
     let (first, last) = (chain.first()?, chain.last()?);
     let (leaf, top) = (first.parse_x509().ok()?, last.parse_x509().ok()?);

@@ -10,7 +10,7 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the host's clock minus this machine's clock, and the maximum error of that offset, in
 /// milliseconds.
-pub async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), WorldError> {
+pub(crate) async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), WorldError> {
     let sent_ns = now_ns();
     let text = include_str!("scripts/clock.sh");
     let script = Script::new("the clock", text, &[], SCRIPT_TIMEOUT);
@@ -21,12 +21,12 @@ pub async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), WorldE
 
 /// Like [`offset_and_uncertainty_ms`], for the output of a script that included `clock.sh` and has just
 /// ended.
-pub fn offset_from_output(output: &str, sent_ns: i128) -> Option<(i64, i64)> {
+pub(crate) fn offset_from_output(output: &str, sent_ns: i128) -> Option<(i64, i64)> {
     offset_and_error(output.lines().find_map(|line| line.strip_prefix("clock\t"))?, sent_ns, now_ns())
 }
 
 /// Returns whether a rough reading proves that the clock is good enough for every plan.
-pub fn is_surely_acceptable((offset_ms, uncertainty_ms): (i64, i64)) -> bool {
+pub(crate) fn is_surely_acceptable((offset_ms, uncertainty_ms): (i64, i64)) -> bool {
     offset_ms.saturating_abs().saturating_add(uncertainty_ms) <= CLOCK_OFFSET_MAX_MS
 }
 
@@ -41,7 +41,7 @@ fn offset_and_error(output: &str, sent_ns: i128, answered_ns: i128) -> Option<(i
     Some((half_in_ms(least + most)?, half_in_ms((most - least).abs())?))
 }
 
-pub fn now_ns() -> i128 {
+pub(crate) fn now_ns() -> i128 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as i128)
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 
 use crate::hosts::world::{ControlClient, Host};
 
-pub struct Daemons {
+pub(crate) struct Daemons {
     limit: Duration,
     may_be_brief: bool,
     /// The newest ring version of each cluster that this observation has fetched.
@@ -21,12 +21,12 @@ pub struct Daemons {
 }
 
 impl Daemons {
-    pub fn new(limit: Duration, may_be_brief: bool) -> Daemons {
+    pub(crate) fn new(limit: Duration, may_be_brief: bool) -> Daemons {
         Daemons { limit, may_be_brief, fetched: Mutex::default() }
     }
 
     /// Queries the running daemons of a host concurrently, so that a hung daemon does not delay the others.
-    pub async fn query(&self, host: &Host, facts: &mut HostFacts) {
+    pub(crate) async fn query(&self, host: &Host, facts: &mut HostFacts) {
         let root = facts.root.clone();
         let running = facts.nodes.iter_mut().filter(|(_, view)| view.is_running());
         join_all(running.map(|(name, view)| {
@@ -42,7 +42,7 @@ impl Daemons {
         }
     }
 
-    pub async fn query_with(&self, mut control: ControlClient, view: &mut NodeView) {
+    pub(crate) async fn query_with(&self, mut control: ControlClient, view: &mut NodeView) {
         let Some(status) = control.status(self.may_be_brief, self.limit).await else { return };
         let status = view.status.insert(status);
         if !matches!(status.role, RoleStatus::Server(_)) {

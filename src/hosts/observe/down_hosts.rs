@@ -26,7 +26,7 @@ type Reports = BTreeMap<HostAddress, BTreeMap<HostAddress, bool>>;
 
 /// Collects the servers' reports about each other during one observation, to decide which hosts are down.
 #[derive(Default)]
-pub struct DownHostDetector(watch::Sender<Reports>);
+pub(crate) struct DownHostDetector(watch::Sender<Reports>);
 
 fn is_reported_up(reports: &Reports, address: &HostAddress) -> Option<bool> {
     reports.values().filter_map(|report| report.get(address)).copied().max()
@@ -34,7 +34,7 @@ fn is_reported_up(reports: &Reports, address: &HostAddress) -> Option<bool> {
 
 impl DownHostDetector {
     /// Replaces the reports of the servers on one host.
-    pub fn learn(&self, reporter: &HostAddress, facts: &HostFacts) {
+    pub(crate) fn learn(&self, reporter: &HostAddress, facts: &HostFacts) {
         let (mut report, views) = (BTreeMap::new(), facts.nodes.values());
         for member in views.filter_map(|view| view.status.as_ref()?.server()).flat_map(|it| &it.members) {
             *report.entry(member.node.address.host.clone()).or_default() |= member.is_up;
@@ -42,17 +42,17 @@ impl DownHostDetector {
         self.0.send_modify(|reports| drop(reports.insert(reporter.clone(), report)));
     }
 
-    pub fn forget(&self, reporter: &HostAddress) {
+    pub(crate) fn forget(&self, reporter: &HostAddress) {
         self.0.send_modify(|reports| drop(reports.remove(reporter)));
     }
 
     /// Returns `None` if no server reports on the host.
-    pub fn is_reported_up(&self, address: &HostAddress) -> Option<bool> {
+    pub(crate) fn is_reported_up(&self, address: &HostAddress) -> Option<bool> {
         is_reported_up(&self.0.borrow(), address)
     }
 
     /// Completes once the host counts as down. Never completes for a responsive host.
-    pub async fn given_up(
+    pub(crate) async fn given_up(
         &self,
         world: &World,
         inventory: &Inventory,

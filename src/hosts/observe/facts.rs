@@ -12,7 +12,7 @@ use dkc_inventory::observed::{
 use super::certificates;
 
 /// Parses the facts of one host. Fails if the output is truncated or invalid.
-pub fn parse(text: &str, nodes: &[NodeName]) -> Result<HostFacts, String> {
+pub(crate) fn parse(text: &str, nodes: &[NodeName]) -> Result<HostFacts, String> {
     let mut reader = Reader::new(nodes);
     for line in text.lines() {
         let (word, value) = line.split_once('\t').unwrap_or((line, ""));
@@ -250,7 +250,7 @@ impl NodeLines {
     }
 }
 
-pub fn empty_facts() -> HostFacts {
+pub(crate) fn empty_facts() -> HostFacts {
     HostFacts { libc: "unknown".into(), ..HostFacts::default() }
 }
 

@@ -31,17 +31,18 @@ use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, NodeView, ObservedState, Obstacle, Silence};
 use dkc_platform::concurrent::join_limited;
 use down_hosts::DownHostDetector;
-pub use node_location::{home_of, open, root_of};
+pub use node_location::open;
+pub(crate) use node_location::{home_of, root_of};
 use roll_call::{RollCallViews, RollCaller};
 
 use crate::hosts::world::{Host, Script, World, WorldError};
 
 /// Number of hosts to query concurrently. It is enough for a large cluster, without too many ssh processes on
 /// this machine.
-pub const WIDTH: usize = 16;
+pub(crate) const WIDTH: usize = 16;
 /// Maximum wait for a host whose servers are DOWN in the ring. A host that is up sends its SSH banner within
 /// this time.
-pub const DOWN_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of the probe script. It only reads some files, but testing unreachable ports takes 3 s.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Extra time for each additional node. The probe starts a dozen processes per node, and competes with the

@@ -23,7 +23,7 @@ pub async fn open(world: &World, inventory: &Inventory, address: &HostAddress) -
 }
 
 /// Opens a host and returns it with the root directory of its nodes.
-pub async fn root_of(
+pub(crate) async fn root_of(
     world: &World,
     inventory: &Inventory,
     address: &HostAddress,
@@ -47,7 +47,7 @@ pub(super) fn deployed_names(inventory: &Inventory, address: &HostAddress) -> St
 }
 
 /// Opens a node's host and returns it with the node's directory.
-pub async fn home_of(
+pub(crate) async fn home_of(
     world: &World,
     inventory: &Inventory,
     node: &NodeName,

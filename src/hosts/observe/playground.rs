@@ -6,10 +6,10 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
 
 /// The file that marks a directory as a playground. The shell that uses the playground holds a lock on it.
-pub const MARKER: &str = ".dkc-playground";
+pub(crate) const MARKER: &str = ".dkc-playground";
 
 /// Returns the playground's own host and its directory, if this is the inventory of a playground.
-pub fn find(inventory: &Inventory) -> Option<(&HostAddress, &Path)> {
+pub(crate) fn find(inventory: &Inventory) -> Option<(&HostAddress, &Path)> {
     inventory.hosts.iter().filter(|(_, host)| host.local).find_map(|(address, host)| {
         let dir = Path::new(host.data_dir.as_ref()?).parent()?;
         dir.join(MARKER).is_file().then_some((address, dir))
@@ -18,7 +18,7 @@ pub fn find(inventory: &Inventory) -> Option<(&HostAddress, &Path)> {
 
 /// Returns the root directory of a host's nodes, or `None` if the host chooses it. In a playground, a local
 /// host gets a directory there instead of the system's.
-pub fn data_dir(inventory: &Inventory, address: &HostAddress) -> Option<String> {
+pub(crate) fn data_dir(inventory: &Inventory, address: &HostAddress) -> Option<String> {
     let host = inventory.host(address)?;
     if host.data_dir.is_some() || !host.local {
         return host.data_dir.clone();

@@ -24,9 +24,9 @@ use super::node_location::home_of;
 use crate::hosts::world::{ControlClient, World};
 
 /// The servers whose roll call answers suffice, so that their hosts need not be queried.
-pub type RollCallViews = BTreeMap<NodeName, NodeView>;
+pub(crate) type RollCallViews = BTreeMap<NodeName, NodeView>;
 
-pub struct RollCaller<'a> {
+pub(crate) struct RollCaller<'a> {
     pub world: &'a World,
     pub inventory: &'a Inventory,
     /// Timeout of a daemon's reply.
@@ -35,7 +35,7 @@ pub struct RollCaller<'a> {
 
 impl RollCaller<'_> {
     /// Runs a roll call in every large cluster, for the servers that `is_wanted` selects.
-    pub async fn call(&self, is_wanted: impl Fn(&Server) -> bool) -> RollCallViews {
+    pub(crate) async fn call(&self, is_wanted: impl Fn(&Server) -> bool) -> RollCallViews {
         let calls = self.inventory.clusters.iter().map(|(name, cluster)| {
             self.call_cluster(name, cluster.servers.iter().filter(|server| is_wanted(server)).collect())
         });

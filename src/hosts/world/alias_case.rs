@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const INCLUDE_DEPTH_MAX: usize = 4;
 
 /// Returns the name as `~/.ssh/config` spells it.
-pub fn as_configured(name: &str) -> String {
+pub(crate) fn as_configured(name: &str) -> String {
     dkc_platform::names::home().map_or_else(|| name.to_owned(), |home| spelling(&home, name))
 }
 

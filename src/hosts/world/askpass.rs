@@ -23,7 +23,7 @@ use super::login::Login;
 use super::ssh_options::silence_option;
 
 /// The environment variable that makes `dkc` run as the helper. It holds the socket's path, never a secret.
-pub const SOCKET_VARIABLE: &str = "DKC_ASKPASS_SOCKET";
+pub(crate) const SOCKET_VARIABLE: &str = "DKC_ASKPASS_SOCKET";
 /// The helper's first argument when ssh asks about a host key. ssh fills in the other arguments.
 const HOST_KEY_ARGUMENT: &str = "host-key";
 /// Maximum size of a question. A host key in base64 is below 2 KiB, and a prompt is a single line.
@@ -49,7 +49,7 @@ enum Question {
 }
 
 /// Returns the value of `-o KnownHostsCommand=` that calls this program.
-pub fn known_hosts_command(program: &Path) -> String {
+pub(crate) fn known_hosts_command(program: &Path) -> String {
     format!("{} {HOST_KEY_ARGUMENT} %t %f %K %H", jump::quote_program(program))
 }
 
@@ -61,7 +61,7 @@ pub fn own_program() -> std::io::Result<PathBuf> {
 }
 
 /// Runs the helper if ssh started this process as one. `main` calls this before it parses any arguments.
-pub fn run_if_helper(arguments: &[OsString]) -> Option<ExitCode> {
+pub(crate) fn run_if_helper(arguments: &[OsString]) -> Option<ExitCode> {
     let socket = std::env::var_os(SOCKET_VARIABLE)?;
     let args: Vec<String> =
         arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();

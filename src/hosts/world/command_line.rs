@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use dkc_archive::login_shell::OUTPUT_MARKER;
+pub(crate) use dkc_archive::login_shell::OUTPUT_MARKER;
 use dkc_archive::login_shell::{encode, line_for, quote};
 
 /// Maximum length of a command line. Dropbear closes the connection if a command has more than 9,000 bytes.
@@ -14,13 +14,13 @@ const TIMEOUT_SCRIPT: &str = include_str!("scripts/under_limit.sh");
 const RUN_FIRST_LINE: &str = r#"exec /bin/sh -c 'IFS= read -r code && eval "$(printf %b "${code#?}")"' dkc"#;
 
 /// An encoded script.
-pub struct RemoteCommand {
+pub(crate) struct RemoteCommand {
     pub line: String,
     /// The text to send before the script's own input. It holds a script that is too long for the line.
     pub preamble: String,
 }
 
-pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> RemoteCommand {
+pub(crate) fn command_line(text: &str, arguments: &[&str], limit: Duration) -> RemoteCommand {
     let args: Vec<String> = [text].iter().chain(arguments).map(|word| quote(word)).collect();
     let (limit_s, args) = (limit.as_secs().max(1), args.join(" "));
     let words = encode(&format!(
@@ -37,7 +37,7 @@ pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> RemoteCo
 
 /// Removes the login shell's output, up to and including the marker. Returns false if the marker is missing,
 /// which means that the script never started.
-pub fn drop_greeting(output: &mut Vec<u8>) -> bool {
+pub(crate) fn drop_greeting(output: &mut Vec<u8>) -> bool {
     let mark = format!("{OUTPUT_MARKER}\n");
     let at = output.windows(mark.len()).position(|part| part == mark.as_bytes());
     at.map(|at| output.drain(..at + mark.len())).is_some()

@@ -18,20 +18,20 @@ use serde::{Deserialize, Serialize};
 use super::{Host, Input, STEP_LIMIT, Script};
 
 /// The daemon's argument that runs a test.
-pub const WORD: &str = "test-connection";
+pub(crate) const WORD: &str = "test-connection";
 const SCRIPT: &str = r#"exec "$1/dkcd" "$2""#;
 /// It exceeds the default `request_deadline_ms`, so that the slave's own error arrives first.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the file on a host from which applications read a cluster's authority. They cannot enter the
 /// directory of a node.
-pub fn public_anchors_path(root: &str, cluster: &ClusterName) -> String {
+pub(crate) fn public_anchors_path(root: &str, cluster: &ClusterName) -> String {
     format!("{}/{}", root.trim_end_matches('/'), authority_file(cluster))
 }
 
 /// The settings of the client. Programs of different releases exchange them, so a new field needs a default.
 #[derive(Serialize, Deserialize)]
-pub struct ConnectionTest {
+pub(crate) struct ConnectionTest {
     pub address: NodeAddress,
     /// The authority to trust, if the pair uses TLS.
     pub ca_file: Option<String>,
@@ -41,7 +41,7 @@ pub struct ConnectionTest {
 /// How far a test has come.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "test", content = "reason", rename_all = "snake_case")]
-pub enum TestResult {
+pub(crate) enum TestResult {
     /// A server has answered a read in the pair's namespace.
     Passed,
     /// The pair has a valid certificate and asks for a password, which the test does not have.
@@ -52,7 +52,7 @@ pub enum TestResult {
 
 impl ConnectionTest {
     /// Runs the test on a host, with the program of the slave in `dir`.
-    pub async fn run_on(&self, host: &Host, dir: &str) -> TestResult {
+    pub(crate) async fn run_on(&self, host: &Host, dir: &str) -> TestResult {
         let (request, arguments) = (serde_json::to_vec(self).unwrap_or_default(), [dir, WORD]);
         let script = Script::new("test the connection", SCRIPT, &arguments, STEP_LIMIT + TIMEOUT);
         let what = script.what;
@@ -94,7 +94,7 @@ fn judge(reply: &str, lacks_password: bool) -> TestResult {
 }
 
 /// Reads a test from standard input, runs it and prints its result.
-pub fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let run = || -> Result<TestResult, String> {
         // The parser's message could repeat the password.
         let test: ConnectionTest =

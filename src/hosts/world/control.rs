@@ -35,7 +35,7 @@ enum Transport {
 
 impl ControlClient {
     /// Connects to the daemon in `dir` on a remote host, through a forwarded socket if sshd allows that.
-    pub async fn over_ssh(host: &Arc<SshHost>, dir: &str) -> Result<Self, WorldError> {
+    pub(crate) async fn over_ssh(host: &Arc<SshHost>, dir: &str) -> Result<Self, WorldError> {
         let transport = match host.control_stream(dir).await? {
             Some(stream) => Transport::Stream(BufReader::with_capacity(READ_BUFFER_BYTES, stream)),
             None => Transport::Program(host.clone()),

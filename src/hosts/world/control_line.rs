@@ -14,15 +14,15 @@ use super::WorldError;
 
 const WRITE_SLICE_BYTES: usize = 64 * 1024;
 
-pub fn no_daemon(host: &HostAddress, dir: &str, reason: &str) -> WorldError {
+pub(crate) fn no_daemon(host: &HostAddress, dir: &str, reason: &str) -> WorldError {
     WorldError::NoDaemon { host: host.clone(), dir: dir.into(), reason: reason.into() }
 }
 
-pub fn encode(request: &ControlRequest) -> Result<String, String> {
+pub(crate) fn encode(request: &ControlRequest) -> Result<String, String> {
     request.to_json().map(|line| line + "\n").map_err(|error| error.to_string())
 }
 
-pub fn decode(line: &str) -> Result<ControlReply, String> {
+pub(crate) fn decode(line: &str) -> Result<ControlReply, String> {
     if line.trim_start_matches(' ').is_empty() {
         return Err("connection closed".into());
     }
@@ -36,7 +36,7 @@ pub fn decode(line: &str) -> Result<ControlReply, String> {
 }
 
 /// Sends a line, calls `meanwhile`, and waits for the reply. It fails only if no data moves for `patience`.
-pub async fn exchange(
+pub(crate) async fn exchange(
     stream: &mut BufReader<UnixStream>,
     line: &str,
     patience: Duration,

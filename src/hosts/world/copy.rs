@@ -80,7 +80,7 @@ impl Host {
     }
 
     /// Returns the path that `push` would write, after the same checks of the destination. It copies nothing.
-    pub async fn push_place(&self, file: &LocalFile, to: &str) -> Result<String, WorldError> {
+    pub(crate) async fn push_place(&self, file: &LocalFile, to: &str) -> Result<String, WorldError> {
         self.push_or_stat(file, to, "look", Input::Nothing).await
     }
 
@@ -140,7 +140,7 @@ impl Host {
     }
 
     /// Returns the size of the file that `pull` would copy.
-    pub async fn pull_bytes(&self, file: &str) -> Result<u64, WorldError> {
+    pub(crate) async fn pull_bytes(&self, file: &str) -> Result<u64, WorldError> {
         Ok(self.stat(file).await?.bytes)
     }
 

@@ -28,12 +28,12 @@ pub(crate) struct HostDetails {
 
 impl HostDetails {
     /// Returns a link-local SSH address with its interface, such as `fe80::1%eth0`.
-    pub fn scoped_address(&self) -> Option<String> {
+    pub(crate) fn scoped_address(&self) -> Option<String> {
         Some(format!("{}%{}", self.ssh_address.as_ref()?, self.interface.as_ref()?))
     }
 
     /// Drops an SSH address that belongs to an earlier host with the same peer address.
-    pub fn valid_for(self, host: &model::Host) -> HostDetails {
+    pub(crate) fn valid_for(self, host: &model::Host) -> HostDetails {
         if self.name == host.ssh_alias {
             self
         } else {

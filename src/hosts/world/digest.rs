@@ -6,6 +6,6 @@ use ring::digest::{SHA256, digest};
 ///
 /// It uses the `ring` crate, which is the fastest on processors without SHA instructions. Speed matters
 /// because every command that inspects hosts hashes the whole program.
-pub fn digest_of(bytes: &[u8]) -> String {
+pub(crate) fn digest_of(bytes: &[u8]) -> String {
     hex::encode(digest(&SHA256, bytes))
 }

@@ -63,7 +63,7 @@ impl Host {
     }
 
     /// Sends the program to `<dir>/<name>` unless it is present. Returns whether it was sent.
-    pub async fn upload_program(
+    pub(crate) async fn upload_program(
         &self,
         upload: Upload<'_>,
         on_bytes: OnBytes<'_>,

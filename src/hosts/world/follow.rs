@@ -14,7 +14,7 @@ use super::{Host, Script, WorldError};
 /// Length at which an unfinished line is delivered as a piece of its own.
 pub const LINE_MAX_BYTES: usize = 64 * 1024;
 /// Maximum run time of a followed script. After that, the host ends the script.
-pub const FOLLOW_LIMIT: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const FOLLOW_LIMIT: Duration = Duration::from_secs(24 * 3600);
 
 /// A callback that receives each line without its newline.
 pub type OnLine<'a> = &'a (dyn Fn(&str) + Send + Sync);

@@ -18,11 +18,11 @@ use super::ssh_word::SshWord;
 const HOPS_MAX: usize = 8;
 /// The helper's first argument when ssh runs it as `ProxyCommand`. It is followed by the index of the jump
 /// host, and the address and port to connect to.
-pub const PROXY_ARGUMENT: &str = "jump";
+pub(crate) const PROXY_ARGUMENT: &str = "jump";
 /// The helper's first argument when ssh asks about a jump host's key. It is followed by the index of the jump
 /// host and the arguments that ssh fills in.
-pub const JUMP_KEY_ARGUMENT: &str = "jump-key";
-pub const CERTIFICATE_SUFFIX: &str = "-cert-v01@openssh.com";
+pub(crate) const JUMP_KEY_ARGUMENT: &str = "jump-key";
+pub(crate) const CERTIFICATE_SUFFIX: &str = "-cert-v01@openssh.com";
 /// Timeout of `ssh -G`. It runs the operator's `Match exec` commands, which may renew a certificate.
 const CONFIGURATION_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -118,7 +118,7 @@ impl SshConfig {
 
     /// Returns a `HostKeyAlgorithms` option with the operator's algorithms, except the key types in
     /// `without`. dkc pins plain keys, so certificates come last unless an authority can confirm them.
-    pub fn key_types_option(&self, without: &BTreeSet<String>) -> Option<String> {
+    pub(crate) fn key_types_option(&self, without: &BTreeSet<String>) -> Option<String> {
         let mut wanted: Vec<&str> = self.key_algorithms.iter().map(String::as_str).collect();
         wanted.retain(|name| !without.contains(key_type(name)));
         wanted.order_by_key(|name| name.ends_with(CERTIFICATE_SUFFIX) == self.authorities.is_empty());
@@ -147,7 +147,7 @@ impl SshConfig {
     }
 
     /// Returns whether the connection goes through a jump host or a proxy command.
-    pub fn has_jump_host(&self) -> bool {
+    pub(crate) fn has_jump_host(&self) -> bool {
         self.proxy_jump.is_some() || self.has_proxy_command
     }
 }
@@ -164,7 +164,7 @@ fn destination_options(user: Option<&str>, port: Option<u16>) -> Vec<String> {
 
 /// Returns the jump hosts of this configuration, in connection order. As in ssh, only the first jump host may
 /// have jump hosts of its own.
-pub async fn route_to(own: &SshConfig) -> Vec<Hop> {
+pub(crate) async fn route_to(own: &SshConfig) -> Vec<Hop> {
     let mut hops: Vec<Hop> = Vec::new();
     let mut before = own.proxy_jump.clone();
     while let Some(jump) = before.take() {
@@ -202,7 +202,7 @@ impl Hop {
 
     /// Returns whether the operator's known_hosts files contain this key, which means that the operator has
     /// accepted it before.
-    pub async fn is_known_to_ssh(&self, fingerprint: &str) -> bool {
+    pub(crate) async fn is_known_to_ssh(&self, fingerprint: &str) -> bool {
         self.own.known_keys(false).await.iter().any(|key| key == fingerprint)
     }
 
@@ -233,14 +233,14 @@ impl Hop {
 }
 
 /// Returns the `ProxyCommand` option that connects through the jump host with this index.
-pub fn proxy_command(program: &Path, number: usize) -> String {
+pub(crate) fn proxy_command(program: &Path, number: usize) -> String {
     let program = program.display().to_string();
     let quoted = shlex::try_quote(&program).map_or(program.clone(), |quoted| quoted.into_owned());
     format!("ProxyCommand={} {PROXY_ARGUMENT} {number} %h %p", quoted.replace('%', "%%"))
 }
 
 /// Quotes the program's path for use as the first word of a `KnownHostsCommand`.
-pub fn quote_program(program: &Path) -> String {
+pub(crate) fn quote_program(program: &Path) -> String {
     format!("\"{}\"", program.display().to_string().replace('%', "%%"))
 }
 

@@ -62,7 +62,7 @@ impl LocalHost {
     }
 
     /// Connects to the control socket of the daemon in `dir`.
-    pub async fn control_stream(&self, dir: &str) -> std::io::Result<UnixStream> {
+    pub(crate) async fn control_stream(&self, dir: &str) -> std::io::Result<UnixStream> {
         if let Some(ports) = &self.node_ports {
             return Box::pin(ports.control_stream(dir)).await;
         }

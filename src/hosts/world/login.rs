@@ -40,7 +40,7 @@ impl Secret {
         Zeroizing::new([self.reveal(), "\n"].concat())
     }
 
-    pub fn reveal(&self) -> &str {
+    pub(crate) fn reveal(&self) -> &str {
         &self.0
     }
 }
@@ -126,17 +126,17 @@ impl LoginPrompts {
         self.cache().expected.extend(hosts);
     }
 
-    pub fn take_learned_keys(&self) -> BTreeMap<HostAddress, String> {
+    pub(crate) fn take_learned_keys(&self) -> BTreeMap<HostAddress, String> {
         std::mem::take(&mut self.cache().learned_keys)
     }
 
     /// Adds the pinned keys of jump hosts. Jump hosts that are not in `pins` keep the keys accepted in this
     /// session.
-    pub fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
+    pub(crate) fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
         self.cache().jump_pins.extend(pins);
     }
 
-    pub fn take_learned_jump_keys(&self) -> BTreeMap<String, String> {
+    pub(crate) fn take_learned_jump_keys(&self) -> BTreeMap<String, String> {
         std::mem::take(&mut self.cache().learned_jump_keys)
     }
 
@@ -154,12 +154,12 @@ impl LoginPrompts {
         Some(if is_pinned { KeyVerdict::Trusted } else { KeyVerdict::Changed(fingerprint.into()) })
     }
 
-    pub fn is_interactive(&self) -> bool {
+    pub(crate) fn is_interactive(&self) -> bool {
         self.asker.is_terminal()
     }
 
     /// Returns whether a question is open, or its answer has not been accepted or refused yet.
-    pub fn is_somebody_asked(&self) -> bool {
+    pub(crate) fn is_somebody_asked(&self) -> bool {
         self.prompt_lock.try_lock().is_err()
     }
 
@@ -184,14 +184,14 @@ impl LoginPrompts {
     }
 
     /// Forgets which keys were declined, so that a new command asks about them again.
-    pub fn begin_meeting(&self) {
+    pub(crate) fn begin_meeting(&self) {
         let mut known = self.cache();
         known.declined_keys.clear();
         known.declined_jump_keys.clear();
     }
 
     /// Asks the operator one combined question about the keys of several hosts.
-    pub async fn ask_about_keys(&self, shown: &BTreeMap<HostAddress, String>) {
+    pub(crate) async fn ask_about_keys(&self, shown: &BTreeMap<HostAddress, String>) {
         let _one_at_a_time = self.prompt_lock.lock().await;
         let lines: String =
             shown.iter().map(|(address, fingerprint)| format!("  {address}  {fingerprint}\n")).collect();
@@ -333,7 +333,11 @@ impl Login {
     }
 
     /// Creates a login that stops once the host has presented its key.
-    pub fn host_key_only(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
+    pub(crate) fn host_key_only(
+        address: HostAddress,
+        host: &model::Host,
+        prompts: Arc<LoginPrompts>,
+    ) -> Arc<Self> {
         Arc::new(Self::with_options(address, host, prompts, true))
     }
 
@@ -365,7 +369,7 @@ impl Login {
         }
     }
 
-    pub fn is_interactive(&self) -> bool {
+    pub(crate) fn is_interactive(&self) -> bool {
         self.prompts.asker.is_terminal()
     }
 
@@ -374,7 +378,7 @@ impl Login {
     }
 
     /// Sets the jump hosts and the revoked keys. Must be called before ssh starts.
-    pub fn set_way(&self, route: Vec<Hop>, revoked: Vec<String>) {
+    pub(crate) fn set_way(&self, route: Vec<Hop>, revoked: Vec<String>) {
         self.state().revoked = revoked;
 
         // `World::host` runs one login per host at a time, so the route is set only once.
@@ -452,11 +456,11 @@ impl Login {
         self.prompts.cache().jump_pins.get(name).cloned().unwrap_or_default()
     }
 
-    pub fn jump_verdict(&self) -> Option<(String, KeyVerdict)> {
+    pub(crate) fn jump_verdict(&self) -> Option<(String, KeyVerdict)> {
         self.state().jump_verdict.clone()
     }
 
-    pub fn is_by_jump_host(&self, ssh: u32) -> bool {
+    pub(crate) fn is_by_jump_host(&self, ssh: u32) -> bool {
         let own = self.ssh.load(Ordering::Relaxed);
         own != 0 && own != ssh
     }
@@ -477,11 +481,11 @@ impl Login {
         self.state().matched_pin.clone()
     }
 
-    pub fn password_was_refused(&self) -> bool {
+    pub(crate) fn password_was_refused(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    pub fn gave_password(&self) -> bool {
+    pub(crate) fn gave_password(&self) -> bool {
         self.state().password.is_some()
     }
 
@@ -489,7 +493,7 @@ impl Login {
         self.state.lock()
     }
 
-    pub fn end_attempt(&self) -> LoginStage {
+    pub(crate) fn end_attempt(&self) -> LoginStage {
         let mut state = self.state();
         state.given_to_jump_hosts.clear();
         std::mem::take(&mut state.met)
@@ -556,7 +560,7 @@ impl Login {
 
     /// Returns whether ssh may accept the host's key. The operator is asked at most once per login, however
     /// often ssh asks.
-    pub async fn judge_key(&self, kind: &str, fingerprint: &str) -> bool {
+    pub(crate) async fn judge_key(&self, kind: &str, fingerprint: &str) -> bool {
         // An earlier attempt may have met a certificate that ssh refused.
         self.state().certified = None;
         if self.check_revoked(None, fingerprint) {
@@ -591,7 +595,7 @@ impl Login {
     }
 
     /// Verifies the key of a jump host.
-    pub async fn judge_jump_key(&self, number: usize, kind: &str, fingerprint: &str) -> bool {
+    pub(crate) async fn judge_jump_key(&self, number: usize, kind: &str, fingerprint: &str) -> bool {
         let Some(hop) = self.way().get(number) else { return false };
         if self.check_revoked(Some(hop), fingerprint) {
             return false;
@@ -663,7 +667,7 @@ impl Login {
 
     /// Asks for a jump host's password with ssh's prompt, which names the jump host. The answer is reused for
     /// every host behind it until it is refused.
-    pub async fn answer_for_jump_host(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
+    pub(crate) async fn answer_for_jump_host(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
         self.answer_from(true, prompt, is_confirmation).await
     }
 
@@ -771,7 +775,7 @@ impl Login {
     }
 
     /// Resets the password state, so that the next attempt asks the operator again.
-    pub fn forget_refused_password(&self) {
+    pub(crate) fn forget_refused_password(&self) {
         self.gave_up();
         self.has_failed.store(false, Ordering::Relaxed);
         // Consume a pending notification, which would abort the next attempt.

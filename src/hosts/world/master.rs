@@ -24,7 +24,7 @@ use super::ssh_options::{MASTER_TIMEOUT, options_of_every_connection, silence_op
 use super::{WorldError, askpass, mux};
 
 /// Timeout for establishing the TCP connection and receiving the SSH banner.
-pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+pub(crate) const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// Timeout of a login, which covers key exchange, slow name lookups and PAM on the host. It is extended while
 /// the operator is typing.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -56,7 +56,7 @@ impl ConnectionFiles {
 }
 
 /// Fetches the host's key without logging in.
-pub async fn look_at_key(
+pub(crate) async fn look_at_key(
     place: ConnectionFiles,
     login: Arc<Login>,
     port: u16,
@@ -340,7 +340,7 @@ pub(super) async fn is_alive(session: &Session) -> bool {
 
 /// Ends all masters in the directory with blocking calls. It is used when a [`super::World`] is dropped
 /// without being closed.
-pub fn end_masters_in(dir: &Path) {
+pub(crate) fn end_masters_in(dir: &Path) {
     let Ok(entries) = std::fs::read_dir(dir) else { return };
     let is_master = |path: &PathBuf| path.extension().is_none();
     for path in entries.flatten().map(|entry| entry.path()).filter(is_master) {
@@ -354,7 +354,7 @@ pub(super) fn silent(login: &Login, kind: Silence, message: String) -> WorldErro
 
 /// The message for a host whose kernel accepts connections while sshd does not answer. This happens when its
 /// processes are frozen or starved, or when its disk hangs.
-pub const HANGS: &str = "its ssh port opens, but sshd is silent: the host hangs";
+pub(crate) const HANGS: &str = "its ssh port opens, but sshd is silent: the host hangs";
 
 fn no_answer(limit: Duration) -> String {
     format!("no reply within {} s", limit.as_secs())

@@ -42,7 +42,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use control::ControlClient;
-pub use control_line::no_daemon;
+pub(crate) use control_line::no_daemon;
 pub(crate) use details::HostDetails;
 use dkc_base::ids::HostAddress;
 use dkc_cluster::control::{ControlReply, ControlRequest};
@@ -59,7 +59,7 @@ use tokio::io::AsyncReadExt;
 
 /// Timeout of a short remote step. It is long enough for a loaded host and short enough for a waiting
 /// operator.
-pub const STEP_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const STEP_LIMIT: Duration = Duration::from_secs(30);
 /// Maximum output to keep from one remote step. Our scripts print far less.
 pub const OUTPUT_MAX_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum path length of a control master's socket. A Unix socket's path has at most 108 bytes, and ssh
@@ -172,7 +172,7 @@ impl Host {
         }
     }
 
-    pub fn root_access(&self) -> &RootAccess {
+    pub(crate) fn root_access(&self) -> &RootAccess {
         match self {
             Host::Ssh(host) => &host.root_access,
             Host::Local(host) => &host.root_access,
@@ -245,7 +245,7 @@ pub enum SshPortState {
 }
 
 /// Returns whether ssh connects to this address itself, and not through a jump host or to another name.
-pub async fn connects_directly(address: &HostAddress, host: &model::Host) -> bool {
+pub(crate) async fn connects_directly(address: &HostAddress, host: &model::Host) -> bool {
     let name = host.ssh_alias.as_ref().unwrap_or(address).as_str();
     let own = jump::SshConfig::of(name, Some(&host.user), Some(host.port)).await;
     !own.has_jump_host() && !own.has_proxy_command && own.hostname.eq_ignore_ascii_case(address.as_str())
@@ -253,7 +253,7 @@ pub async fn connects_directly(address: &HostAddress, host: &model::Host) -> boo
 
 /// Probes a host's SSH port. Connecting and waiting for the banner may each take `limit`. The result `Shut`
 /// is always returned only after the full `limit`.
-pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> SshPortState {
+pub(crate) async fn knock(address: &HostAddress, port: u16, limit: Duration) -> SshPortState {
     let until = tokio::time::Instant::now() + limit;
     let connecting = dkc_platform::names::connect(address.as_str(), port);
     let Ok(Ok(mut taken)) = tokio::time::timeout_at(until, connecting).await else {
@@ -372,7 +372,7 @@ impl World {
     }
 
     /// Fetches a host's key without logging in, and compares it with the pinned keys.
-    pub async fn shown_key(
+    pub(crate) async fn shown_key(
         &self,
         address: &HostAddress,
         host: &model::Host,
@@ -384,12 +384,12 @@ impl World {
 
     /// Returns whether a login is waiting for the operator's answer. No host may be given up as slow during
     /// that time.
-    pub fn is_somebody_asked(&self) -> bool {
+    pub(crate) fn is_somebody_asked(&self) -> bool {
         self.prompts.is_somebody_asked()
     }
 
     /// Registers the pinned keys of all hosts that may serve as jump hosts.
-    pub fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
+    pub(crate) fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
         self.prompts.know_jump_hosts(pins);
     }
 
@@ -416,12 +416,12 @@ impl World {
     }
 
     /// Takes the keys of jump hosts that were newly accepted. The caller pins them in the inventory.
-    pub fn take_learned_jump_keys(&self) -> BTreeMap<String, String> {
+    pub(crate) fn take_learned_jump_keys(&self) -> BTreeMap<String, String> {
         self.prompts.take_learned_jump_keys()
     }
 
     /// Takes the host keys that were newly accepted. The caller pins them in the inventory.
-    pub fn take_learned_keys(&self) -> BTreeMap<HostAddress, String> {
+    pub(crate) fn take_learned_keys(&self) -> BTreeMap<HostAddress, String> {
         self.prompts.take_learned_keys()
     }
 

@@ -15,13 +15,13 @@ const TERMINATE: u32 = 0x1000_0005;
 const REQUEST_ID: u32 = 1;
 
 /// Ends the master that listens on this socket, if there is one.
-pub async fn terminate(master: &Path) {
+pub(crate) async fn terminate(master: &Path) {
     let master = master.to_owned();
     let _ = tokio::task::spawn_blocking(move || terminate_blocking(&master)).await;
 }
 
 /// Like [`terminate`], for callers that cannot wait asynchronously.
-pub fn terminate_blocking(master: &Path) {
+pub(crate) fn terminate_blocking(master: &Path) {
     // An error is normal here, because a master may exit before it sends its reply.
     let _ = send_terminate(master);
 }

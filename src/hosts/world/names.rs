@@ -29,7 +29,7 @@ const SYSTEM_CONFIG: &str = "/etc/ssh/ssh_config";
 const UNKNOWN_NAMES: &str = include_str!("scripts/unknown_names.sh");
 
 /// Returns the names that `host` cannot resolve. A name counts as known if the host gives no answer about it.
-pub async fn unresolvable_on(host: &Host, names: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
+pub(crate) async fn unresolvable_on(host: &Host, names: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
     let arguments = Vec::from_iter(names.iter().map(HostAddress::as_str));
     let script = Script::new("the lookup of names", UNKNOWN_NAMES, &arguments, LOOKUP_TIMEOUT);
     let text = host.must(script).await.map(|output| output.text()).unwrap_or_default();
@@ -37,7 +37,7 @@ pub async fn unresolvable_on(host: &Host, names: &BTreeSet<HostAddress>) -> BTre
 }
 
 /// Returns the advice for a server's name that other hosts cannot resolve. `saved` is the inventory on disk.
-pub fn advice(saved: &Inventory, name: &HostAddress) -> String {
+pub(crate) fn advice(saved: &Inventory, name: &HostAddress) -> String {
     let alias = SshAlias::lookup(name);
     let address = alias.as_ref().map_or("IP-ADDRESS", |alias| &alias.host_name);
     let command = if saved.hosts.contains_key(name) {
@@ -57,7 +57,7 @@ pub fn advice(saved: &Inventory, name: &HostAddress) -> String {
 ///
 /// The user is stored in the inventory, so that a later change of the SSH configuration cannot change the
 /// owner of installed nodes.
-pub fn with_alias_users(mut edited: EditOutcome) -> EditOutcome {
+pub(crate) fn with_alias_users(mut edited: EditOutcome) -> EditOutcome {
     let new = edited.inventory.hosts.iter().filter(|(name, host)| {
         !edited.before.hosts.contains_key(*name) && !host.local && host.user == DEFAULT_USER
     });
@@ -90,7 +90,9 @@ impl SshAlias {
     }
 
     /// Leaves out a name about which ssh gives no answer.
-    pub fn of_each<'a>(names: impl Iterator<Item = &'a HostAddress>) -> BTreeMap<HostAddress, SshAlias> {
+    pub(crate) fn of_each<'a>(
+        names: impl Iterator<Item = &'a HostAddress>,
+    ) -> BTreeMap<HostAddress, SshAlias> {
         read_each(names, SshAlias::settings)
     }
 

@@ -43,12 +43,12 @@ struct Link {
 }
 
 impl NodePorts {
-    pub fn new(tls: Arc<Tls>, own_socket: PathBuf) -> NodePorts {
+    pub(crate) fn new(tls: Arc<Tls>, own_socket: PathBuf) -> NodePorts {
         NodePorts { tls, own_socket, targets: Mutex::default(), links: Mutex::default() }
     }
 
     /// Learns the addresses of servers. Earlier servers stay known, because a running plan may name them.
-    pub fn know(&self, inventory: &Inventory) {
+    pub(crate) fn know(&self, inventory: &Inventory) {
         for name in inventory.clusters.keys() {
             for server in inventory.server_entries(name) {
                 self.targets
@@ -74,7 +74,7 @@ impl NodePorts {
     }
 
     /// Sends one request to a server that need not be in the inventory.
-    pub async fn ask(&self, target: &Target, request: &ControlRequest) -> Option<ControlReply> {
+    pub(crate) async fn ask(&self, target: &Target, request: &ControlRequest) -> Option<ControlReply> {
         let (link, line) = (self.link(target), request.to_json().ok()?);
         // The task keeps its turn until the server has answered, even if the caller gives up.
         let reply = tokio::spawn(async move { link.exchange(&line).await }).await.ok()?.ok()?;

@@ -27,9 +27,9 @@ const COMPRESSED: Compression = Compression::new(6);
 /// take longer than sending.
 const COMPRESSION_LEVEL: Compression = if cfg!(debug_assertions) { Compression::none() } else { COMPRESSED };
 /// Number of hex digits of the digest that form the name of a program's directory.
-pub const SHORT_DIGEST: usize = 16;
+pub(crate) const SHORT_DIGEST: usize = 16;
 /// The supported ELF machine types, with the names that `uname -m` prints.
-pub const ARCHITECTURES: [(Machine, &str); 3] =
+pub(crate) const ARCHITECTURES: [(Machine, &str); 3] =
     [(EM_X86_64, "x86_64"), (EM_AARCH64, "aarch64"), (EM_RISCV, "riscv64")];
 
 /// The running executable, even if its file has been replaced.

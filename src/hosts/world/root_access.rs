@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 
 use super::login::Secret;
 
-pub const WITH_PASSWORD: &str = include_str!("scripts/sudo_password.sh");
-pub const TRY_PASSWORD: &str = include_str!("scripts/try_password.sh");
+pub(crate) const WITH_PASSWORD: &str = include_str!("scripts/sudo_password.sh");
+pub(crate) const TRY_PASSWORD: &str = include_str!("scripts/try_password.sh");
 
 /// How long the result is cached. This equals the lifetime of an idle connection.
 const CACHE_TTL: Duration = Duration::from_secs(600);

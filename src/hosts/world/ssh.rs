@@ -263,7 +263,7 @@ impl SshHost {
 
     /// Opens a forwarded connection to the control socket of the daemon in `dir`. Returns `None` if sshd
     /// forbids forwarding.
-    pub async fn control_stream(&self, dir: &str) -> Result<Option<UnixStream>, WorldError> {
+    pub(crate) async fn control_stream(&self, dir: &str) -> Result<Option<UnixStream>, WorldError> {
         if *self.forwards.get_or_try_init(|| self.probe_forwarding(dir)).await? {
             self.forward(dir).await.map(Some)
         } else {
@@ -289,7 +289,12 @@ impl SshHost {
     }
 
     /// Sends a control request by running `dkcd ctl` on the host.
-    pub async fn ask_there(&self, dir: &str, line: &str, limit: Duration) -> Result<String, WorldError> {
+    pub(crate) async fn ask_there(
+        &self,
+        dir: &str,
+        line: &str,
+        limit: Duration,
+    ) -> Result<String, WorldError> {
         let input = Input::Bytes(line.as_bytes());
         let script = Script { what: "ask the daemon", text: REMOTE_CTL, arguments: &[dir], input, limit };
         let output = self.run(script).await?;

@@ -4,24 +4,24 @@
 use std::time::Duration;
 
 /// Timeout of a query to an ssh process on this machine, such as a control master.
-pub const MASTER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const MASTER_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL_S: u64 = 5;
 /// ssh ends a connection that is silent for this long, also during the login.
-pub const SILENCE_LIMIT: Duration = Duration::from_secs(15);
+pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(15);
 
 /// Returns the option that sets [`SILENCE_LIMIT`], or `patience` if that is longer.
-pub fn silence_option(patience: Duration) -> String {
+pub(crate) fn silence_option(patience: Duration) -> String {
     format!("ServerAliveCountMax={}", patience.max(SILENCE_LIMIT).as_secs().div_ceil(KEEPALIVE_INTERVAL_S))
 }
 
 /// Returns the options for a jump host, which only forwards one connection to the next host.
-pub fn hop_options(is_interactive: bool) -> Vec<String> {
+pub(crate) fn hop_options(is_interactive: bool) -> Vec<String> {
     let mut options = vec!["ControlMaster=no".into(), "ControlPath=none".into()];
     options.extend(options_of_every_connection(is_interactive));
     options
 }
 
-pub fn options_of_every_connection(is_interactive: bool) -> Vec<String> {
+pub(crate) fn options_of_every_connection(is_interactive: bool) -> Vec<String> {
     let batch = if is_interactive { "no" } else { "yes" };
     vec![
         format!("BatchMode={batch}"),

@@ -39,7 +39,7 @@ fn use_of(words: &[String], more: &[&str], full_form: FullForm<'_>) -> Option<Us
 
 /// Removes the remark of a line that was pasted from advice: several words in parentheses, after a gap of at
 /// least three spaces. They stay if they belong to a program after `--`, or if a command on data takes them.
-pub fn without_remark<'l>(line: &'l str, has_semicolons: bool, full_form: FullForm<'_>) -> &'l str {
+pub(crate) fn without_remark<'l>(line: &'l str, has_semicolons: bool, full_form: FullForm<'_>) -> &'l str {
     let Some(at) = line.find("   (") else { return line };
     let (command, remark) = (&line[..at], line[at..].trim());
     if !remark.ends_with(')') || !remark.contains(' ') || is_quote_open(command) || command.contains(" -- ") {
@@ -58,7 +58,11 @@ pub fn without_remark<'l>(line: &'l str, has_semicolons: bool, full_form: FullFo
 
 /// Refuses a command whose comment may be a value, and a Redis command that would lose quotes. `text` was
 /// split into `words`.
-pub fn check(text: &str, words: Vec<String>, full_form: FullForm<'_>) -> Result<Vec<String>, CommandError> {
+pub(crate) fn check(
+    text: &str,
+    words: Vec<String>,
+    full_form: FullForm<'_>,
+) -> Result<Vec<String>, CommandError> {
     if !text.contains(['#', '"']) {
         return Ok(words);
     }

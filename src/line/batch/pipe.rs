@@ -19,7 +19,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The byte-order marks of UTF-16, whose lines can be found only after the whole text is converted.
 const UTF16_BOMS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
-pub struct Pipe {
+pub(crate) struct Pipe {
     pieces: mpsc::Receiver<std::io::Result<Vec<u8>>>,
     /// The bytes that are in no part yet.
     pending: Vec<u8>,
@@ -28,7 +28,7 @@ pub struct Pipe {
 impl Pipe {
     /// Returns `None` if standard input is a file. Otherwise the commands get an empty standard input, so
     /// that none of them reads the lines after it.
-    pub fn of_standard_input() -> Option<Pipe> {
+    pub(crate) fn of_standard_input() -> Option<Pipe> {
         let mut input = File::from(std::io::stdin().as_fd().try_clone_to_owned().ok()?);
         if input.metadata().ok()?.is_file() {
             return None;
@@ -53,7 +53,7 @@ impl Pipe {
 
     /// Returns the next complete commands, or `None` at the end of the input. Fails for a part of more than
     /// `max_bytes`.
-    pub async fn next(&mut self, max_bytes: usize) -> Result<Option<super::Part>, String> {
+    pub(crate) async fn next(&mut self, max_bytes: usize) -> Result<Option<super::Part>, String> {
         let mut is_paused = self.pending.is_empty();
         loop {
             let piece = if is_paused {

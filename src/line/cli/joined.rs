@@ -14,7 +14,7 @@ pub enum Register {
 }
 
 impl Register {
-    pub fn behaviour(&self) -> Behaviour {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
             Register::Entry(_) => Local(DryRun),
             Register::App(_) => Remote(DryRun),
@@ -22,7 +22,7 @@ impl Register {
     }
 }
 
-pub async fn register(session: &mut Session, args: Register) -> Result<(), CommandError> {
+pub(crate) async fn register(session: &mut Session, args: Register) -> Result<(), CommandError> {
     match args {
         Register::Entry(args) => register::run(session, *args).await,
         Register::App(args) => Box::pin(app::register(session, *args)).await,
@@ -38,7 +38,7 @@ pub enum Backup {
 }
 
 impl Backup {
-    pub fn behaviour(&self) -> Behaviour {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
             Backup::Files(args) => args.behaviour(),
             Backup::Enable(_) | Backup::Disable(_) => Remote(DryRun),
@@ -46,7 +46,7 @@ impl Backup {
     }
 }
 
-pub async fn backup(session: &mut Session, args: Backup) -> Result<(), CommandError> {
+pub(crate) async fn backup(session: &mut Session, args: Backup) -> Result<(), CommandError> {
     match args {
         Backup::Files(args) => backup::run(session, *args).await,
         Backup::Enable(args) => Box::pin(backup_node::enable(session, *args)).await,

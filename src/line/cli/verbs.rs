@@ -164,7 +164,7 @@ impl Command {
     }
 
     /// Returns whether the command supports `--dry-run`. The runner refuses the flag for all other commands.
-    pub fn has_dry_run(&self) -> bool {
+    pub(crate) fn has_dry_run(&self) -> bool {
         self.behaviour().has_dry_run()
     }
 }

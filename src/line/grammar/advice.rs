@@ -17,13 +17,13 @@ use crate::errors::{CommandError, codes, remedy};
 use crate::line::cli::parse_line;
 
 /// Like [`complete_advice`], for a redacted line in full form, which may begin with options of the program.
-pub fn complete_advice_for_line(error: CommandError, line: &str, context: &Context) -> CommandError {
+pub(crate) fn complete_advice_for_line(error: CommandError, line: &str, context: &Context) -> CommandError {
     let words = shlex::split(line).unwrap_or_default();
     complete_advice(error, &super::program_options(&words).1, context)
 }
 
 /// Returns the error with advice that can be typed. `line` is the command that failed.
-pub fn complete_advice(mut error: CommandError, line: &[String], context: &Context) -> CommandError {
+pub(crate) fn complete_advice(mut error: CommandError, line: &[String], context: &Context) -> CommandError {
     if error.is_silent || error.is_operator_abort() {
         return error;
     }
@@ -60,7 +60,7 @@ pub fn complete_advice(mut error: CommandError, line: &[String], context: &Conte
 }
 
 /// Returns whether a line of advice is a valid command without placeholders, apart from its remark.
-pub fn is_command(text: &str, context: &Context) -> bool {
+pub(crate) fn is_command(text: &str, context: &Context) -> bool {
     let Some(words) = shlex::split(text.split("   ").next().unwrap_or(text)) else { return false };
     words.iter().find(|word| !context.is_subject(word)).is_some_and(|verb| tree::is_any_verb(verb))
         && !words.iter().any(|word| word.contains('…') || word.ends_with([',', ';', ':']))

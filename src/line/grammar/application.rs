@@ -14,12 +14,12 @@ use crate::words::syntax::Mark;
 use crate::words::target::Entity;
 
 /// Returns `app show shop` as `show app shop`.
-pub fn with_verb_first(words: &[String]) -> Option<Words> {
+pub(crate) fn with_verb_first(words: &[String]) -> Option<Words> {
     let [noun, verb, rest @ ..] = words else { return None };
     is_noun(noun).then(|| [&[verb.clone(), "app".into()], rest].concat())
 }
 
-pub fn is_noun(word: &str) -> bool {
+pub(crate) fn is_noun(word: &str) -> bool {
     has("app apps application applications", word)
 }
 
@@ -29,7 +29,7 @@ fn is_introduction(word: &str) -> bool {
 }
 
 /// Returns the error for `--app NAME` in a line that would be right if that application existed.
-pub fn unknown(words: &[String], context: &Context) -> Option<CommandError> {
+pub(crate) fn unknown(words: &[String], context: &Context) -> Option<CommandError> {
     let at = words.iter().position(|word| word == "--app")?;
     let name =
         words.get(at + 1).filter(|name| applications::named(&context.inventory, None, name).is_empty())?;
@@ -39,7 +39,7 @@ pub fn unknown(words: &[String], context: &Context) -> Option<CommandError> {
 }
 
 /// Returns the line with the application's name replaced. `read` reads a line with all its short forms.
-pub fn read(
+pub(crate) fn read(
     words: &[String],
     context: &Context,
     read: impl Fn(&[String]) -> Option<Reading>,

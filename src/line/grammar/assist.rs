@@ -13,7 +13,12 @@ use crate::words::syntax::{Mark, Outline, Owner, Positional, Shape};
 use crate::words::target::{Entity, Kind};
 
 /// Returns the candidates for `last`, the word being typed. `words` are the words before it.
-pub fn complete(words: &[String], last: &str, context: &Context, sources: &Sources) -> Vec<Suggestion> {
+pub(crate) fn complete(
+    words: &[String],
+    last: &str,
+    context: &Context,
+    sources: &Sources,
+) -> Vec<Suggestion> {
     let engine = |words: &[String]| complete::line(sources.attach_to(crate::line::cli::line()), words, last);
     let mut found = if let Some(call) = redis_call(words, context) {
         complete_redis(&call.words, last, sources)
@@ -270,7 +275,7 @@ fn name_forms(entity: &Entity, context: &Context) -> (Words, String) {
 }
 
 /// Returns what may follow the words: the missing arguments, and then the options that are still unused.
-pub fn hint(words: &[String], context: &Context) -> Option<String> {
+pub(crate) fn hint(words: &[String], context: &Context) -> Option<String> {
     if let Some(call) = redis_call(words, context) {
         return data::remaining_syntax(&call.words).filter(|rest| !rest.is_empty());
     }
@@ -340,7 +345,7 @@ fn placeholder(arg: &Arg) -> String {
 
 /// The role of a word, for highlighting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     Command,
     Option,
     Name,
@@ -350,7 +355,7 @@ pub enum Role {
 }
 
 /// Returns the role of each word.
-pub fn roles(words: &[String], context: &Context) -> Vec<Role> {
+pub(crate) fn roles(words: &[String], context: &Context) -> Vec<Role> {
     let (call, outline) = (redis_call(words, context), path::recognise(words, context));
     let is_data = call.is_some() || outline.as_ref().is_some_and(|outline| outline.is(Mark::TakesText));
     let after_name = match (&call, &outline) {

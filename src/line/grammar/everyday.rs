@@ -25,7 +25,7 @@ use crate::words::target::Kind;
 const WORDS_MAX: usize = 32;
 
 /// Reads a line as an idiom, or else literally. A line that is refused may still be a question.
-pub fn read(words: &[String], context: &Context) -> Result<Reading, CommandError> {
+pub(crate) fn read(words: &[String], context: &Context) -> Result<Reading, CommandError> {
     if words.is_empty() || words.len() > WORDS_MAX || context.is_in_transaction {
         return read_literally(words, context);
     }
@@ -58,7 +58,7 @@ fn is_about_keys(line: &[String]) -> bool {
 }
 
 /// Returns whether the line is an idiom or a question, even if its arguments are wrong.
-pub fn recognises(words: &[String], context: &Context) -> bool {
+pub(crate) fn recognises(words: &[String], context: &Context) -> bool {
     (1..=WORDS_MAX).contains(&words.len()) && {
         let words = &without_articles(words, context);
         best_idiom(words, context).is_some() || question(words, context).is_some()

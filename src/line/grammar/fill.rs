@@ -17,7 +17,7 @@ use crate::words::syntax::{Mark, Outline, Positional, Shape, Slots, Syntax, slot
 use crate::words::target::{self, Entity, Kind, Mention, Resolver};
 
 /// Returns the main options that can still take a word.
-pub fn unfilled_main_options(outline: &Outline) -> Vec<(&'static Arg, Shape)> {
+pub(crate) fn unfilled_main_options(outline: &Outline) -> Vec<(&'static Arg, Shape)> {
     let (command, all) = (outline.command(), outline.syntax().main.iter());
     let all = all.filter_map(|(long, shape)| Some((slots::option(command, long)?, *shape)));
     let excludes = |one: &Arg, other: &Arg| command.get_arg_conflicts_with(one).contains(&other);
@@ -49,7 +49,7 @@ impl Shape {
 const LITERAL: [Mark; 2] = [Mark::Registers, Mark::TakesText];
 
 /// Returns whether a line that parses has a name where its command would take it for something else.
-pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
+pub(crate) fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
     let (slots, resolver) = (outline.slots(), context.resolver());
     let takes_cluster = slots.cluster.is_none_or(|arg| !outline.has_option(arg));
     let is_misplaced = |(at, word): (usize, &String)| match (slots.positional, &resolver.meanings(word)[..]) {
@@ -92,7 +92,7 @@ fn is_registered_host(word: &str, context: &Context) -> bool {
 
 /// Returns whether the line is valid and needs no further check. Unlike [`has_misplaced_name`], this
 /// does not build the whole command tree, which would take much of the time of a short command.
-pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
+pub(crate) fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
     fn has_bare_word(command: &Command, matches: &ArgMatches) -> bool {
         let is_typed =
             |arg: &Arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
@@ -122,7 +122,7 @@ pub fn is_final(parser: &mut Command, words: &[impl AsRef<OsStr>]) -> bool {
 }
 
 /// Returns the line with every bare word in its place.
-pub fn fill(mut outline: Outline, context: &Context) -> Result<Outline, CommandError> {
+pub(crate) fn fill(mut outline: Outline, context: &Context) -> Result<Outline, CommandError> {
     let slots = outline.slots();
     let mut words = std::mem::take(&mut outline.bare);
     let resolver = context.resolver();

@@ -15,24 +15,24 @@ const EXAMPLE_CLUSTER: &str = "c0";
 const EXAMPLE_NETWORK: &str = "10.";
 
 /// Returns whether a command or an option can lose data or skip a question.
-pub fn is_dangerous(word: &str) -> bool {
+pub(crate) fn is_dangerous(word: &str) -> bool {
     let mut named = tree::commands().filter(|(_, command)| command.get_name() == word);
     has(DANGEROUS_OPTIONS, word)
         || named.any(|(_, command)| Syntax::of(command).marks.contains(&Mark::Dangerous))
 }
 
 /// Returns whether a command or an option can neither lose data nor skip a question or a check.
-pub fn is_harmless(word: &str) -> bool {
+pub(crate) fn is_harmless(word: &str) -> bool {
     !is_dangerous(word) && !word.starts_with("--allow")
 }
 
 /// Returns whether a server was removed from the host, which is then quite likely dead.
-pub fn has_had_server(inventory: &Inventory, host: &HostAddress) -> bool {
+pub(crate) fn has_had_server(inventory: &Inventory, host: &HostAddress) -> bool {
     inventory.clusters.values().flat_map(|it| &it.removed).any(|server| server.address.host == *host)
 }
 
 /// Returns a registered host that has never had a server, and has no slave.
-pub fn spare_host(context: &Context) -> Option<String> {
+pub(crate) fn spare_host(context: &Context) -> Option<String> {
     let inventory = &context.inventory;
     inventory
         .hosts
@@ -42,7 +42,7 @@ pub fn spare_host(context: &Context) -> Option<String> {
 }
 
 /// Gives an example the operator's cluster. Returns `None` if it also has other names of the manual.
-pub fn with_operator_cluster(mut line: Words, context: &Context) -> Option<Words> {
+pub(crate) fn with_operator_cluster(mut line: Words, context: &Context) -> Option<Words> {
     let own = context.likely_cluster();
     for word in line.iter_mut().filter(|word| *word == EXAMPLE_CLUSTER) {
         *word = own?.to_string();
@@ -55,7 +55,7 @@ pub fn with_operator_cluster(mut line: Words, context: &Context) -> Option<Words
 }
 
 /// Returns a guessed line in a form that changes nothing, or `None` if it is invalid or has no such form.
-pub fn as_dry_run(mut line: Words, context: &Context) -> Option<String> {
+pub(crate) fn as_dry_run(mut line: Words, context: &Context) -> Option<String> {
     let full = read_suggested_line(&line, context)?;
     if !full.iter().all(|words| tree::only_reads(words)) && !line.iter().any(|word| word == "--dry-run") {
         full.iter()

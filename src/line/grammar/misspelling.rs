@@ -17,7 +17,7 @@ use crate::words::syntax::{Mark, Syntax};
 use crate::words::target::Kind;
 
 /// Returns the known words that are most similar to a misspelt one.
-pub fn similar(word: &str, known: impl IntoIterator<Item = String>) -> Words {
+pub(crate) fn similar(word: &str, known: impl IntoIterator<Item = String>) -> Words {
     let word = word.to_lowercase();
     let is_offered = |name: &String| is_harmless(name) || dkc_inventory::names::is_one_edit(&word, name);
     nearest(&word, known.into_iter().filter(is_offered))
@@ -35,7 +35,7 @@ fn corrections(line: &[String], at: usize, candidates: &[String], above: &str, c
     candidates.iter().map(correct).collect()
 }
 
-pub fn no_command(line: &[String]) -> CommandError {
+pub(crate) fn no_command(line: &[String]) -> CommandError {
     let text = match parse_line(line) {
         Err(error) if !line.is_empty() && error.kind() != ErrorKind::MissingSubcommand => message(&error),
         _ => "a command is missing".into(),
@@ -44,7 +44,7 @@ pub fn no_command(line: &[String]) -> CommandError {
 }
 
 /// `command_of` returns the name of the command that some words stand for.
-pub fn unknown_verb(
+pub(crate) fn unknown_verb(
     line: &[String],
     mut at: usize,
     context: &Context,
@@ -112,7 +112,7 @@ pub fn unknown_verb(
 }
 
 /// Returns advice with the help pages that best match the English words among `wanted`, and then `others`.
-pub fn related_help(wanted: &[String], others: &[String], context: &Context) -> Words {
+pub(crate) fn related_help(wanted: &[String], others: &[String], context: &Context) -> Words {
     let english = |words: &[String]| -> Words {
         let words = words.iter().filter(|word| is_english(word) && !context.is_subject(word));
         words.flat_map(|word| word.split('-')).filter(|part| !part.is_empty()).map(str::to_owned).collect()
@@ -121,12 +121,12 @@ pub fn related_help(wanted: &[String], others: &[String], context: &Context) -> 
 }
 
 /// Returns whether the word has no digits or punctuation, which most names and values have.
-pub fn is_english(word: &str) -> bool {
+pub(crate) fn is_english(word: &str) -> bool {
     !word.is_empty() && word.chars().all(|c| c.is_ascii_alphabetic() || c == '-' || c == '_')
 }
 
 /// Returns whether the word is a misspelling of a cluster, a host or a noun.
-pub fn resembles_target(word: &str, context: &Context) -> bool {
+pub(crate) fn resembles_target(word: &str, context: &Context) -> bool {
     let names = [Kind::Cluster, Kind::Host].into_iter().flat_map(|kind| context.resolver().all_of_kind(kind));
     let nouns = Kind::ALL.map(|kind| kind.noun().to_owned());
     !nearest(word, names.map(|entity| entity.to_string()).chain(nouns)).is_empty()
@@ -134,7 +134,7 @@ pub fn resembles_target(word: &str, context: &Context) -> bool {
 
 /// Returns the error for a word in the place of a subcommand. It is `None` if the command has a default and
 /// the word may be an argument of that.
-pub fn unknown_subcommand(
+pub(crate) fn unknown_subcommand(
     commands: &[&'static Command],
     word: &str,
     has_default: bool,

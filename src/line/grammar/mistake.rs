@@ -17,7 +17,7 @@ use crate::words::target::{Kind, LIST_NODES, Mention};
 /// The most examples that an error shows.
 const EXAMPLES_MAX: usize = 2;
 
-pub fn unknown_option(
+pub(crate) fn unknown_option(
     outline: &Outline,
     (option, value): &(String, Option<String>),
     line: &[String],
@@ -58,7 +58,7 @@ pub fn unknown_option(
 }
 
 /// Returns the error for a word that resembles one of the fixed values of an argument.
-pub fn misspelt_keyword(arg: &Arg, words: &[String], context: &Context) -> Option<CommandError> {
+pub(crate) fn misspelt_keyword(arg: &Arg, words: &[String], context: &Context) -> Option<CommandError> {
     let word = words.first().filter(|word| context.resolver().meanings(word).is_empty())?;
     let similar_words =
         similar(word, arg.get_possible_values().iter().map(|value| value.get_name().to_owned()));
@@ -67,7 +67,7 @@ pub fn misspelt_keyword(arg: &Arg, words: &[String], context: &Context) -> Optio
 }
 
 /// Returns the error for a noun without a name, as in `stop server`.
-pub fn missing_name(outline: &Outline, kind: Kind, context: &Context) -> CommandError {
+pub(crate) fn missing_name(outline: &Outline, kind: Kind, context: &Context) -> CommandError {
     let first = context
         .resolver()
         .all_of_kind(kind)
@@ -80,7 +80,7 @@ pub fn missing_name(outline: &Outline, kind: Kind, context: &Context) -> Command
     CommandError::usage(message).next(lines.join("\n"))
 }
 
-pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
+pub(crate) fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
     let slots = outline.slots();
     let word = &mention.word;
     let open =
@@ -138,7 +138,7 @@ fn unknown_english_word(outline: &Outline, word: &str, context: &Context) -> Opt
 }
 
 /// Returns the error for a target that the command cannot act on.
-pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
+pub(crate) fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
     let (name, word) = (outline.name(), &mention.word);
     let Some(entity) = mention.meanings.first() else { return unexpected_word(outline, mention, context) };
     let slots = outline.slots();
@@ -167,7 +167,7 @@ pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> 
 
 /// Returns the error for a line such as `add admin bob`, in which a noun would become a host. A script may
 /// mean hosts with any other English names, so only the prompt asks about those.
-pub fn stray_noun(outline: &Outline, typed: &[String], context: &Context) -> Option<CommandError> {
+pub(crate) fn stray_noun(outline: &Outline, typed: &[String], context: &Context) -> Option<CommandError> {
     let resolver = context.resolver();
     let adds = |word: &str| has(VERBS_WITH_NEW_HOSTS, &word.to_lowercase());
     let is_after_verb = |at: &usize| *at > 0 && adds(&typed[0]);
@@ -194,35 +194,35 @@ pub fn stray_noun(outline: &Outline, typed: &[String], context: &Context) -> Opt
 }
 
 /// Returns the error for a count of nodes, as in `stop 2 servers`.
-pub fn count_for_name(outline: &Outline, count: &str) -> CommandError {
+pub(crate) fn count_for_name(outline: &Outline, count: &str) -> CommandError {
     let name = outline.name();
     CommandError::usage(format!("{count} is a count here, and {name} does not choose nodes; name each one"))
         .next(format!("{LIST_NODES}\nhelp {name}"))
 }
 
 /// Returns the error for a noun that names a part of the cluster, as in `destroy c0 slaves`.
-pub fn whole_cluster_only(outline: &Outline, kind: Kind) -> CommandError {
+pub(crate) fn whole_cluster_only(outline: &Outline, kind: Kind) -> CommandError {
     let message =
         format!("{} works on a whole cluster, and not only on its {}s", outline.name(), kind.noun());
     CommandError::usage(message).next(format!("help {}", outline.verb()))
 }
 
-pub fn no_slave(target: &str) -> CommandError {
+pub(crate) fn no_slave(target: &str) -> CommandError {
     CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{target} has no slave")).next(LIST_NODES)
 }
 
-pub fn no_server(target: &str) -> CommandError {
+pub(crate) fn no_server(target: &str) -> CommandError {
     CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{target} has no server; name the old one first"))
         .next(LIST_NODES)
 }
 
-pub fn no_free_host(group: &str) -> CommandError {
+pub(crate) fn no_free_host(group: &str) -> CommandError {
     CommandError::unchanged(&codes::UNKNOWN_NAME, format!("{group} has no free host"))
         .next(format!("{LIST_NODES} {group}"))
 }
 
 /// Converts the parser's error about a line whose words all have their places.
-pub fn parser_error(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
+pub(crate) fn parser_error(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
     let name = outline.name();
     match error.kind() {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
@@ -342,7 +342,7 @@ fn examples_advice(outline: &Outline, context: &Context) -> String {
 }
 
 /// Returns the error for `|` or `>` in a batch. The prompt removes them before a line is read.
-pub fn pipe_error(line: &[String]) -> CommandError {
+pub(crate) fn pipe_error(line: &[String]) -> CommandError {
     let command: Words = line.iter().take_while(|word| !has("| >", word)).cloned().collect();
     CommandError::usage("| and > work only at the prompt")
         .cause("in a script, use those of your own shell after dkc")
@@ -350,7 +350,7 @@ pub fn pipe_error(line: &[String]) -> CommandError {
 }
 
 /// Returns the error for the label of a button in a predecessor's dashboard, such as `Apply Changes`.
-pub fn menu_label_error(line: &[String], context: &Context) -> Option<CommandError> {
+pub(crate) fn menu_label_error(line: &[String], context: &Context) -> Option<CommandError> {
     let is_label = line.len() > 1 && line.iter().all(|word| word.starts_with(char::is_uppercase));
     if !is_label || super::redis::Call::parse(line).is_some() {
         return None;
@@ -360,7 +360,7 @@ pub fn menu_label_error(line: &[String], context: &Context) -> Option<CommandErr
 }
 
 /// Replaces the advice for a line that is a command of one of dkc's predecessors.
-pub fn with_legacy_advice(error: CommandError, line: &[String], context: &Context) -> CommandError {
+pub(crate) fn with_legacy_advice(error: CommandError, line: &[String], context: &Context) -> CommandError {
     let is_own = path::find(line, context).is_ok_and(|outline| {
         // The legacy advice would replace a wrong name with the name of an existing cluster.
         let has_wrong_name = error.code == &codes::UNKNOWN_NAME && outline.is(Mark::Dangerous);

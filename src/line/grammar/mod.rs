@@ -18,9 +18,9 @@
 //! - A rewrite never adds `--yes`, `--confirm` or an `--allow` flag, and never widens a part of a cluster to
 //!   the whole for a command that changes something.
 
-pub mod advice;
+pub(crate) mod advice;
 mod application;
-pub mod assist;
+pub(crate) mod assist;
 #[cfg(test)]
 mod bounds;
 #[cfg(test)]
@@ -37,18 +37,18 @@ mod strict;
 mod tests;
 mod tree;
 
-pub use self::fill::is_final;
-pub use self::tree::root;
+pub(crate) use self::fill::is_final;
+pub(crate) use self::tree::root;
 use crate::commands::help;
 use crate::errors::{CommandError, codes};
 use crate::line::cli::{Line, parse_line, with_line_parser};
 use crate::words::spellings::has;
-pub use crate::words::syntax::{Context, Words};
+pub(crate) use crate::words::syntax::{Context, Words};
 use crate::words::syntax::{Mark, Outline, Owner};
 
 /// The meaning of a line.
 #[derive(Debug, Default)]
-pub struct Reading {
+pub(crate) struct Reading {
     /// The commands in full form. A line such as `stop HOST` may need several.
     pub lines: Vec<Words>,
     /// Remarks for the operator, such as another possible meaning.
@@ -64,26 +64,26 @@ impl From<Words> for Reading {
 
 impl Reading {
     /// Returns the typed commands, each with its full form. An error is a request for a help page.
-    pub fn commands(&self) -> impl Iterator<Item = (&Words, Result<Line, clap::Error>)> {
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (&Words, Result<Line, clap::Error>)> {
         self.lines.iter().map(|words| (words, parse_line(words)))
     }
 }
 
 /// Reads a line that is about to run, and applies the rules for scripts.
-pub fn interpret(words: &[String], context: &Context) -> Result<Reading, CommandError> {
+pub(crate) fn interpret(words: &[String], context: &Context) -> Result<Reading, CommandError> {
     let reading = rewrite(words, context).and_then(|reading| strict::check(reading, words, context));
     reading.map_err(|error| advice::complete_advice(error, words, context))
 }
 
 /// Returns only the full form of a line.
-pub fn read(words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
+pub(crate) fn read(words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
     let reading = rewrite(words, context).map_err(|error| advice::complete_advice(error, words, context))?;
     Ok(reading.lines)
 }
 
 /// Returns the error of a line that is wrong whatever the inventory contains. A batch is checked before it
 /// runs, so its earlier lines may still register names.
-pub fn syntax_error(words: &[String], context: &Context) -> Option<CommandError> {
+pub(crate) fn syntax_error(words: &[String], context: &Context) -> Option<CommandError> {
     let error = read(words, context).err()?;
     let may_be_name =
         |outline: Outline| outline.is(Mark::YieldsToName) || path::may_be_name(outline.command(), words);
@@ -98,12 +98,12 @@ pub fn syntax_error(words: &[String], context: &Context) -> Option<CommandError>
 }
 
 /// Converts an error of the parser about the program's own options.
-pub fn usage_error(error: &clap::Error) -> CommandError {
+pub(crate) fn usage_error(error: &clap::Error) -> CommandError {
     CommandError::usage(tree::message(error)).next("help")
 }
 
 /// Separates the options that only the program has, such as `--inventory`, from the words of its command.
-pub fn program_options(arguments: &[String]) -> (Words, Words) {
+pub(crate) fn program_options(arguments: &[String]) -> (Words, Words) {
     let (mut own, mut line) = (Vec::new(), Vec::new());
     let mut words = arguments.iter().cloned();
     while let Some(word) = words.next() {
@@ -118,13 +118,13 @@ pub fn program_options(arguments: &[String]) -> (Words, Words) {
 }
 
 /// Returns whether the line lacks a verb, or an option of the program such as `-c` or `--help` comes first.
-pub fn has_no_verb(line: &[String]) -> bool {
+pub(crate) fn has_no_verb(line: &[String]) -> bool {
     path::bare_positions(tree::root(), line).next().is_none() || line[0] == "--help" || line[0] == "-h"
 }
 
 /// Returns whether the line names a command of dkc or Redis, and no bare word in the place of a subcommand is
 /// left over.
-pub fn has_command(words: &[String], context: &Context) -> bool {
+pub(crate) fn has_command(words: &[String], context: &Context) -> bool {
     let is_complete =
         |outline: Outline| outline.named == outline.commands.len() || rewrite(words, context).is_ok();
     let is_noun = |word: &String| !tree::is_verb(word) && crate::words::spellings::noun(word).is_some();
@@ -135,7 +135,7 @@ pub fn has_command(words: &[String], context: &Context) -> bool {
 }
 
 /// Returns whether the line begins with a Redis command whose name dkc does not use in the same way.
-pub fn begins_with_redis_command(words: &[String]) -> bool {
+pub(crate) fn begins_with_redis_command(words: &[String]) -> bool {
     let Some(name) = words.first().filter(|name| dkc_resp::find(name).is_some()) else {
         return false;
     };
@@ -145,12 +145,12 @@ pub fn begins_with_redis_command(words: &[String]) -> bool {
 }
 
 /// Returns whether the line is valid and changes nothing.
-pub fn only_reads(words: &[String], context: &Context) -> bool {
+pub(crate) fn only_reads(words: &[String], context: &Context) -> bool {
     rewrite(words, context).is_ok_and(|reading| reading.lines.iter().all(|line| tree::only_reads(line)))
 }
 
 /// Returns whether the words are a valid line in full form.
-pub fn is_full_form(words: &[String]) -> bool {
+pub(crate) fn is_full_form(words: &[String]) -> bool {
     parse_line(words).is_ok()
 }
 
@@ -247,7 +247,7 @@ fn full_form_lines(outline: Outline, words: &[String], context: &Context) -> Res
 }
 
 /// Joins words into a line that can be typed, with quotes where they are needed.
-pub fn join_words(words: &[String]) -> String {
+pub(crate) fn join_words(words: &[String]) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "_-./:@=,+%…".contains(c);
     let quoted = |word: &String| match word {
         word if !word.is_empty() && word.chars().all(is_plain) => word.clone(),

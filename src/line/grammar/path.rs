@@ -23,7 +23,7 @@ struct Path {
 }
 
 /// Returns the line's command with its options and bare words.
-pub fn find(words: &[String], context: &Context) -> Result<Outline, CommandError> {
+pub(crate) fn find(words: &[String], context: &Context) -> Result<Outline, CommandError> {
     let mut path =
         find_verb(words, context).ok_or_else(|| match bare_positions(tree::root(), words).next() {
             Some(start) => misspelling::unknown_verb(words, start, context, |topic| {
@@ -36,14 +36,14 @@ pub fn find(words: &[String], context: &Context) -> Result<Outline, CommandError
 }
 
 /// Like [`find`], but does not search the help for advice about an unknown verb.
-pub fn recognise(words: &[String], context: &Context) -> Option<Outline> {
+pub(crate) fn recognise(words: &[String], context: &Context) -> Option<Outline> {
     let mut path = find_verb(words, context)?;
     while path.descend(words, context).ok()? {}
     Some(path.into_outline(words, context))
 }
 
 /// Returns whether the first words of the line name one of dkc's verbs.
-pub fn has_verb(words: &[String], context: &Context) -> bool {
+pub(crate) fn has_verb(words: &[String], context: &Context) -> bool {
     find_verb(words, context).is_some()
 }
 
@@ -60,7 +60,7 @@ fn find_verb(words: &[String], context: &Context) -> Option<Path> {
 }
 
 /// Returns the indexes of the bare words before the first option that the command does not know.
-pub fn bare_positions<'w>(
+pub(crate) fn bare_positions<'w>(
     command: &'static Command,
     words: &'w [String],
 ) -> impl Iterator<Item = usize> + 'w {
@@ -203,7 +203,7 @@ fn implied_noun(verb: &str, words: &[String], context: &Context) -> Option<&'sta
 }
 
 /// Finds a subcommand by any of its spellings.
-pub fn subcommand(command: &'static Command, word: &str) -> Option<&'static Command> {
+pub(crate) fn subcommand(command: &'static Command, word: &str) -> Option<&'static Command> {
     let word = word.to_lowercase();
     let noun = spellings::noun(&word).unwrap_or(&word);
     let others = rows(SUBCOMMANDS, &word).chain(rows(SUBCOMMANDS, noun)).flat_map(|names| names.split(' '));
@@ -221,7 +221,7 @@ fn is_taken_for_name(verb: &Command, command: &Command, line: &[String], context
 }
 
 /// Returns whether the line would mean something else if the subcommand's name were registered.
-pub fn may_be_name(command: &Command, line: &[String]) -> bool {
+pub(crate) fn may_be_name(command: &Command, line: &[String]) -> bool {
     let options = Syntax::of(command).told_by;
     let is_own_option = |word: &String| Flag::parse(word).is_some_and(|flag| has(options, flag.name));
     !options.is_empty() && !line.iter().any(is_own_option) && !super::is_full_form(line)
@@ -229,7 +229,7 @@ pub fn may_be_name(command: &Command, line: &[String]) -> bool {
 
 /// Returns whether the word after the verb is a cluster, although a subcommand has the same name (see
 /// [`Mark::YieldsToCluster`]).
-pub fn cluster_hides_subcommand(line: &[String], context: &Context) -> bool {
+pub(crate) fn cluster_hides_subcommand(line: &[String], context: &Context) -> bool {
     let mut bare = bare_positions(tree::root(), line).map(|at| &line[at]);
     let verb = bare.next().and_then(|word| tree::root().find_subcommand(word));
     let next = verb.zip(bare.next()).and_then(|(verb, word)| verb.find_subcommand(word));

@@ -18,7 +18,7 @@ use crate::words::syntax::flag::Flag;
 use crate::words::syntax::{Mark, Owner, Syntax, slots};
 
 /// A line as a Redis command.
-pub struct Call {
+pub(crate) struct Call {
     /// The options that select the keys, and the global ones.
     options: Words,
     pub words: Words,
@@ -36,14 +36,14 @@ enum Place {
 }
 
 /// Returns the verb that works on keys, and its subcommand that sends Redis commands.
-pub fn verb_and_sender() -> (&'static Command, &'static Command) {
+pub(crate) fn verb_and_sender() -> (&'static Command, &'static Command) {
     let (name, sender) = tree::marked(Mark::TakesRedisCommand);
     (tree::root().find_subcommand(&split(name)[0]).expect("a name begins with a verb"), sender)
 }
 
 impl Call {
     /// Returns `None` unless the line names a Redis command, at its start or after the verb for keys.
-    pub fn parse(line: &[String]) -> Option<Call> {
+    pub(crate) fn parse(line: &[String]) -> Option<Call> {
         // In `rpush list a -y b`, the flag is a value.
         let with_flags = Call::read(line, true).filter(|call| call.refusal().is_none());
         with_flags.or_else(|| Call::read(line, false))
@@ -100,16 +100,16 @@ impl Call {
         dkc_resp::request(&words, 0).err().map(|reason| reason.into_owned())
     }
 
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.refusal().is_none()
     }
 
     /// Returns whether the line would be Redis's if a transaction were open.
-    pub fn fits_transaction(&self, is_full_form: bool) -> bool {
+    pub(crate) fn fits_transaction(&self, is_full_form: bool) -> bool {
         self.refusal().is_none() && (!is_full_form || self.place == Place::AfterVerb)
     }
 
-    pub fn owner(&self, is_full_form: bool, context: &Context) -> Owner {
+    pub(crate) fn owner(&self, is_full_form: bool, context: &Context) -> Owner {
         let (name, arguments) = (self.words[0].to_lowercase(), &self.words[1..]);
         if context.is_in_transaction && self.fits_transaction(is_full_form) {
             return Owner::Redis;
@@ -147,7 +147,7 @@ impl Call {
     }
 
     /// Returns the line in full form.
-    pub fn line(self) -> Result<Words, CommandError> {
+    pub(crate) fn line(self) -> Result<Words, CommandError> {
         if let Some(reason) = self.refusal() {
             return Err(data::syntax_error(&self.words, &reason));
         }
@@ -163,32 +163,32 @@ impl Call {
     }
 
     /// Returns whether the command's first argument is a key.
-    pub fn takes_key(&self) -> bool {
+    pub(crate) fn takes_key(&self) -> bool {
         data::syntax(&self.words[..1]).is_some_and(|form| form.starts_with("key"))
     }
 
     /// Returns the line in capitals, if it is a valid Redis command on a key.
-    pub fn in_capitals(&self) -> Option<String> {
+    pub(crate) fn in_capitals(&self) -> Option<String> {
         let name = vec![self.words[0].to_uppercase()];
         let line = [name, self.words[1..].to_vec(), self.options.clone()].concat();
         (self.takes_key() && self.refusal().is_none()).then(|| join_words(&line))
     }
 
     /// Returns the note for a line such as `get leader`, which dkc reads although it could mean a key.
-    pub fn note(&self) -> Option<String> {
+    pub(crate) fn note(&self) -> Option<String> {
         let line = self.in_capitals().filter(|_| self.place == Place::Start)?;
         Some(format!("if you mean the key, type {line}"))
     }
 
     /// Adds the Redis command to the advice for a line that dkc refuses.
-    pub fn with_advice(&self, error: CommandError) -> CommandError {
+    pub(crate) fn with_advice(&self, error: CommandError) -> CommandError {
         let Some(line) = self.in_capitals() else { return error };
         let meaning = if self.place == Place::Start { "the key" } else { "Redis's command" };
         error.also(format!("{line}     (if you mean {meaning})"))
     }
 
     /// Returns the error for a line that could as well mean `own`, dkc's reading of it.
-    pub fn unclear(&self, own: &[String]) -> CommandError {
+    pub(crate) fn unclear(&self, own: &[String]) -> CommandError {
         let message = format!("'{}' is ambiguous: a word of dkc, or a key", self.words[1]);
         self.with_advice(CommandError::unchanged(&codes::AMBIGUOUS, message).next(join_words(own)))
     }

@@ -16,7 +16,7 @@ use crate::words::target::{Entity, Kind};
 
 /// Refuses a guessed change in strict mode. A disruptive command needs its target in any mode, unless the
 /// operator is asked. `typed` are the words of the line.
-pub fn check(reading: Reading, typed: &[String], context: &Context) -> Result<Reading, CommandError> {
+pub(crate) fn check(reading: Reading, typed: &[String], context: &Context) -> Result<Reading, CommandError> {
     let is_strict = context.is_strict || asks_for_strict(typed);
     let skips_question = |line: &[String]| {
         let settings = parse_line(line).map(|line| line.settings).unwrap_or_default();

@@ -6,14 +6,14 @@ use crate::line::grammar::{self, Context};
 
 /// A line whose abbreviated verbs and nouns have been written out.
 #[derive(Debug, PartialEq, Eq)]
-pub struct ExpandedLine {
+pub(crate) struct ExpandedLine {
     pub words: Vec<String>,
     pub is_changed: bool,
 }
 
 /// Expands the verb and the nouns after it. Unknown words are left to the parser, which reports them. A word
 /// with a meaning of its own, such as `user`, is expanded only if that gives a line in full form.
-pub fn expand(words: Vec<String>, context: &Context) -> Result<ExpandedLine, CommandError> {
+pub(crate) fn expand(words: Vec<String>, context: &Context) -> Result<ExpandedLine, CommandError> {
     match expand_prefixes(words.clone()) {
         Ok(line) if !line.is_changed || grammar::is_full_form(&line.words) => Ok(line),
         _ if grammar::has_command(&words, context) => Ok(ExpandedLine { words, is_changed: false }),

@@ -25,7 +25,7 @@ const COLUMNS_ASSUMED: u16 = 80;
 const ASSISTED_MAX_BYTES: usize = 1000;
 
 #[derive(Default)]
-pub struct LineHelper {
+pub(crate) struct LineHelper {
     pub has_color: bool,
     /// Implicit words that precede the typed line, such as `data` in a data prompt.
     pub before: Words,
@@ -137,7 +137,7 @@ fn display(suggestion: &crate::words::complete::Suggestion) -> String {
 }
 
 /// The grey text after the cursor.
-pub enum Continuation {
+pub(crate) enum Continuation {
     /// The rest of an earlier line, which the right arrow accepts.
     Earlier(String),
     Usage(String),

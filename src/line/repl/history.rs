@@ -14,14 +14,14 @@ use rustyline::history::{FileHistory, History as _};
 use crate::line::grammar::Words;
 use crate::line::runner::redact;
 
-pub struct History {
+pub(crate) struct History {
     file: PathBuf,
     lines: FileHistory,
 }
 
 impl History {
     /// Opens the history file, creating it with private permissions. Returns `None` if that is impossible.
-    pub fn open(config: &Config) -> Option<History> {
+    pub(crate) fn open(config: &Config) -> Option<History> {
         let file = crate::local::store::history_file()?;
         create_private_directory(file.parent()?).ok()?;
         std::fs::OpenOptions::new().append(true).create(true).mode(0o600).open(&file).ok()?;
@@ -31,12 +31,12 @@ impl History {
         Some(History { file, lines })
     }
 
-    pub fn file(&self) -> &Path {
+    pub(crate) fn file(&self) -> &Path {
         &self.file
     }
 
     /// Appends a line. Errors are ignored, because they must not make the command fail.
-    pub fn keep(&mut self, line: &str) {
+    pub(crate) fn keep(&mut self, line: &str) {
         if self.lines.add(line).unwrap_or(false) {
             let _ = self.lines.append(&self.file);
         }
@@ -45,7 +45,7 @@ impl History {
 
 /// Returns the text to store in the history file: `typed` itself, or its redacted commands if it contains
 /// secrets. Each element of `commands` holds the lines of a command's full form, and its redacted text.
-pub fn text_to_store(typed: &str, commands: &[(Vec<Words>, String)]) -> Option<String> {
+pub(crate) fn text_to_store(typed: &str, commands: &[(Vec<Words>, String)]) -> Option<String> {
     // As in bash, a leading space keeps a line out of the history.
     if typed.starts_with(char::is_whitespace) {
         return None;

@@ -33,7 +33,7 @@ const BAD_LINES_MAX: u32 = 20;
 
 /// Reads and runs lines until the operator leaves. The exit status does not depend on the last command,
 /// because each command has already reported its own result.
-pub async fn interact(session: &mut Session) -> Exit {
+pub(crate) async fn interact(session: &mut Session) -> Exit {
     let (keys, mut keys_wanted) = reader::key_source();
     let sources = Sources { directory: Some(session.store.dir().to_owned()), keys: Some(keys) };
     let (reader, mut history) = match Reader::start() {
@@ -126,7 +126,7 @@ fn greet(session: &Session) {
 /// | `(dkc play)` | inside a playground |
 /// | `(dkc data c0)`, `(dkc data c0/namespace)` | inside a data prompt |
 /// | `(dkc TX)` | a Redis transaction is open |
-pub fn prompt(session: &Session) -> String {
+pub(crate) fn prompt(session: &Session) -> String {
     let transaction = if session.console.is_in_transaction { " TX" } else { "" };
     if let Some(DataPrompt { cluster, namespace }) = &session.data_prompt {
         let namespace =

@@ -3,7 +3,7 @@
 use crate::line::grammar;
 
 /// Returns the text that `help` shows in a data prompt, with one line per operation.
-pub fn all() -> String {
+pub(crate) fn all() -> String {
     let Some(data) = grammar::root().find_subcommand("data") else { return String::new() };
     let mut text = String::new();
     for operation in data.get_subcommands().filter(|operation| !operation.is_hide_set()) {
@@ -21,12 +21,12 @@ pub fn all() -> String {
 
 /// Returns whether a line of the data prompt may begin with this word: an operation, a Redis command or a
 /// flag.
-pub fn may_begin_line(word: &str) -> bool {
+pub(crate) fn may_begin_line(word: &str) -> bool {
     word.starts_with('-') || grammar::has_command(&["data".into(), word.into()], &grammar::Context::default())
 }
 
 /// Returns a suggestion for a word that is not an operation.
-pub fn advice(word: &str) -> String {
+pub(crate) fn advice(word: &str) -> String {
     let similar = grammar::root()
         .find_subcommand("data")
         .map(|data| crate::words::complete::similar_subcommands(data, word));
@@ -37,7 +37,7 @@ pub fn advice(word: &str) -> String {
 
 /// Removes a redundant prefix that the prompt already implies. `data print k` becomes `print k`, and `help
 /// data print` becomes `help print`.
-pub fn drop_prefix(words: &mut Vec<String>, before: &[String]) {
+pub(crate) fn drop_prefix(words: &mut Vec<String>, before: &[String]) {
     let at = usize::from(words.first().is_some_and(|word| word == "help"));
     let is_alone = words.len() == before.len();
     if !before.is_empty() && !is_alone && words[at..].starts_with(before) {

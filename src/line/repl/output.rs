@@ -15,7 +15,7 @@ use crate::line::runner::run_words;
 use crate::words::behaviour::Effect;
 
 /// The destination of a command's standard output.
-pub enum Output {
+pub(crate) enum Output {
     File {
         path: PathBuf,
         appends: bool,
@@ -26,7 +26,7 @@ pub enum Output {
 
 impl Output {
     /// Removes a trailing pipe or redirection from the statement's words and returns it.
-    pub fn take(statement: &mut Statement) -> Option<Output> {
+    pub(crate) fn take(statement: &mut Statement) -> Option<Output> {
         if let Some(at) = batch::pipe_offset(&statement.text) {
             let (command, program) = (&statement.text[..at], statement.text[at + 1..].trim());
             if program.is_empty() {
@@ -48,7 +48,7 @@ impl Output {
     }
 
     /// Runs a line like [`run_words`], with standard output redirected.
-    pub async fn run(&self, session: &mut Session, words: Vec<String>) -> Option<Exit> {
+    pub(crate) async fn run(&self, session: &mut Session, words: Vec<String>) -> Option<Exit> {
         let mut full = grammar::read(&words, &session.context()).into_iter().flatten();
         let result = match self {
             _ if full.any(|item| {

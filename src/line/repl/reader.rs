@@ -25,7 +25,7 @@ const CANDIDATES_MAX: usize = 60;
 const KEYS_WAIT: Duration = Duration::from_secs(2);
 
 /// The result of asking for a line.
-pub enum PromptInput {
+pub(crate) enum PromptInput {
     /// A line, or several when they were continued or pasted.
     Line(String),
     /// Ctrl-C: the line was discarded.
@@ -36,13 +36,13 @@ pub enum PromptInput {
 }
 
 /// A request from tab completion for the cluster's keys that have a prefix.
-pub struct KeyCompletionRequest {
+pub(crate) struct KeyCompletionRequest {
     pub prefix: String,
     pub answer: mpsc::Sender<Vec<String>>,
 }
 
 /// Returns a source of keys for the editor's thread, and the channel on which it requests them.
-pub fn key_source() -> (KeySource, tokio::sync::mpsc::Receiver<KeyCompletionRequest>) {
+pub(crate) fn key_source() -> (KeySource, tokio::sync::mpsc::Receiver<KeyCompletionRequest>) {
     // A capacity of one is enough, because the thread waits for each answer.
     let (ask_keys, keys_wanted) = tokio::sync::mpsc::channel(1);
     let source = move |prefix: &str| {
@@ -61,7 +61,7 @@ struct Request {
 }
 
 /// A handle for requesting lines from the editor's thread. Dropping it ends the thread.
-pub struct Reader {
+pub(crate) struct Reader {
     requests: mpsc::Sender<Request>,
     /// The terminal's original settings. The editor cannot restore them itself if the process exits while it
     /// waits for a key press.
@@ -79,7 +79,7 @@ impl Drop for Reader {
 
 impl Reader {
     /// Starts the editor's thread. Returns the reader, and the history file if one could be opened.
-    pub fn start() -> Result<(Reader, Option<History>), CommandError> {
+    pub(crate) fn start() -> Result<(Reader, Option<History>), CommandError> {
         let broken = |e: ReadlineError| CommandError::bug(format!("cannot start the line editor: {e}"));
         let config = config().map_err(broken)?;
         let history = History::open(&config);
@@ -105,7 +105,7 @@ impl Reader {
     }
 
     /// Asks for one line.
-    pub async fn read(&self, prompt: String, helper: LineHelper) -> PromptInput {
+    pub(crate) async fn read(&self, prompt: String, helper: LineHelper) -> PromptInput {
         let (answer, typed) = oneshot::channel();
         if self.requests.send(Request { prompt, helper, answer }).is_err() {
             return PromptInput::End;

@@ -25,7 +25,7 @@ const PROBES_MAX: usize = 8;
 
 /// Joins the words of a line, redacting secrets and quoting where necessary. The words do not include the
 /// program's name.
-pub fn redact_words(mut words: Vec<String>, parser: &mut clap::Command) -> String {
+pub(crate) fn redact_words(mut words: Vec<String>, parser: &mut clap::Command) -> String {
     let places = match parse(&words, parser) {
         Some(Parsed { marked, subject }) => {
             let places = secret_indexes(&words, &marked, parser);
@@ -47,19 +47,19 @@ pub fn redact_words(mut words: Vec<String>, parser: &mut clap::Command) -> Strin
 }
 
 /// Redacts the full form of one line of the prompt or of a batch.
-pub fn line(words: &[String]) -> String {
+pub(crate) fn line(words: &[String]) -> String {
     crate::line::cli::with_line_parser(|parser| redact_words(words.to_vec(), parser))
 }
 
 /// Returns whether a line of the prompt contains words to redact, or `None` if it does not parse.
-pub fn needs_redaction(words: &[String]) -> Option<bool> {
+pub(crate) fn needs_redaction(words: &[String]) -> Option<bool> {
     crate::line::cli::parse_line(words).ok()?;
     Some(line(words) != join_words(words))
 }
 
 /// Returns the words of a typed text that look like secrets. Its full form `full` has them in another order,
 /// and lacks the comment and the program after `|`.
-pub fn suspects(typed: &str, full: &[String]) -> Vec<String> {
+pub(crate) fn suspects(typed: &str, full: &[String]) -> Vec<String> {
     let words: Vec<String> =
         typed.split_whitespace().map(|word| word.trim_matches(['\'', '"', ';']).into()).collect();
     let subject = crate::line::cli::with_line_parser(|parser| parse(full, parser)?.subject);

@@ -34,14 +34,14 @@ const KEY_BEGINS: &str = "-----BEGIN PRIVATE KEY-----";
 const CERTIFICATE_ENDS: &str = "-----END CERTIFICATE-----";
 /// Maximum size of an exported file. A real one has about two kilobytes, plus a hundred bytes per recipient
 /// and per revocation.
-pub const COPY_MAX_BYTES: u64 = 16 * 1024 * 1024;
+pub(crate) const COPY_MAX_BYTES: u64 = 16 * 1024 * 1024;
 /// The scrypt work factor, as `age -p` uses it. One guess costs 256 MB and about a second.
 const WORK_FACTOR: u8 = 18;
 /// The highest work factor accepted on import, so that a file cannot keep this machine busy.
 const WORK_FACTOR_MAX: u8 = 22;
 
 #[derive(Debug, thiserror::Error)]
-pub enum CopyError {
+pub(crate) enum CopyError {
     #[error("it is not an exported certificate authority: {0}")]
     NoCopy(&'static str),
     #[error("it is damaged: {0}")]
@@ -53,19 +53,19 @@ pub enum CopyError {
 }
 
 /// The recipients or the passphrase to encrypt an export with.
-pub enum EncryptWith {
+pub(crate) enum EncryptWith {
     Recipients(Vec<String>),
     Passphrase(SecretString),
 }
 
 /// The private keys or the passphrase to decrypt an export with.
-pub enum DecryptWith {
+pub(crate) enum DecryptWith {
     Identities(Identities),
     Passphrase(SecretString),
 }
 
 /// The certificate and the key of an authority, with the revocations that are saved beside it.
-pub struct AuthorityCopy {
+pub(crate) struct AuthorityCopy {
     pub cluster: ClusterName,
     pub id: ClusterId,
     certificate_pem: String,
@@ -76,7 +76,11 @@ pub struct AuthorityCopy {
 impl AuthorityCopy {
     /// Reads the signing authority for export. Fails during a rotation, because the authority to keep is not
     /// final yet.
-    pub fn load(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<AuthorityCopy, AuthorityError> {
+    pub(crate) fn load(
+        root: &Path,
+        cluster: &ClusterName,
+        id: ClusterId,
+    ) -> Result<AuthorityCopy, AuthorityError> {
         if rotation::rotation(root, cluster, id)? != Rotation::None {
             return Err(AuthorityError::Rotating { cluster: cluster.clone() });
         }
@@ -101,7 +105,7 @@ impl AuthorityCopy {
         Zeroizing::new([head.as_str(), self.key_pem.as_str(), revoked.as_str()].concat())
     }
 
-    pub fn encrypt(&self, readers: &EncryptWith) -> io::Result<Vec<u8>> {
+    pub(crate) fn encrypt(&self, readers: &EncryptWith) -> io::Result<Vec<u8>> {
         let text = self.text();
         match readers {
             EncryptWith::Recipients(recipients) => {
@@ -122,11 +126,11 @@ impl AuthorityCopy {
     }
 
     /// Returns whether the file is encrypted with a passphrase instead of public keys.
-    pub fn wants_passphrase(file: &[u8]) -> Result<bool, CopyError> {
+    pub(crate) fn wants_passphrase(file: &[u8]) -> Result<bool, CopyError> {
         Ok(Decryptor::new_buffered(file).map_err(|error| decryption_error(&error))?.is_scrypt())
     }
 
-    pub fn open(file: &[u8], opener: &DecryptWith) -> Result<AuthorityCopy, CopyError> {
+    pub(crate) fn open(file: &[u8], opener: &DecryptWith) -> Result<AuthorityCopy, CopyError> {
         let mut text = Zeroizing::new(String::new());
         let read = match opener {
             DecryptWith::Identities(identities) => {
@@ -185,7 +189,7 @@ impl AuthorityCopy {
 
     /// Returns the other authorities in a node's trust anchors (`tls/ca.pem`), or `None` if the anchors do
     /// not include this authority.
-    pub fn other_trusted_authorities(&self, anchors_pem: &str) -> Option<Vec<String>> {
+    pub(crate) fn other_trusted_authorities(&self, anchors_pem: &str) -> Option<Vec<String>> {
         let own = split_certificates(&self.certificate_pem);
         let (same, others): (Vec<_>, Vec<_>) = split_certificates(anchors_pem)
             .into_iter()
@@ -195,7 +199,7 @@ impl AuthorityCopy {
 
     /// Returns whether this authority is already stored below `root`. Fails if a different authority is
     /// stored there.
-    pub fn is_stored_in(&self, root: &Path) -> Result<bool, AuthorityError> {
+    pub(crate) fn is_stored_in(&self, root: &Path) -> Result<bool, AuthorityError> {
         let dir = root.join(self.cluster.as_str());
         match Authority::open(root, &self.cluster, self.id) {
             Ok(_) if read(&dir.join(CERTIFICATE))? == self.certificate_pem => Ok(true),
@@ -206,7 +210,7 @@ impl AuthorityCopy {
     }
 
     /// Returns whether this copy has a revocation that is not saved below `root`.
-    pub fn adds_revocations(&self, root: &Path) -> Result<bool, AuthorityError> {
+    pub(crate) fn adds_revocations(&self, root: &Path) -> Result<bool, AuthorityError> {
         let saved = saved_revocations(root, &self.cluster)?;
         Ok(self.revoked.keys().any(|uuid| !saved.contains_key(uuid)))
     }
@@ -215,7 +219,7 @@ impl AuthorityCopy {
     ///
     /// `other` is the certificate of a second authority that the nodes trust, if the inventory was lost
     /// during a rotation. `tls rotate --ca` finishes that rotation.
-    pub fn place(&self, root: &Path, other: Option<&str>) -> Result<(), AuthorityError> {
+    pub(crate) fn place(&self, root: &Path, other: Option<&str>) -> Result<(), AuthorityError> {
         let is_stored = self.is_stored_in(root)?;
         save_revocations(root, self.cluster.as_str(), &self.revoked)?;
         if is_stored {

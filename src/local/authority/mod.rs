@@ -20,7 +20,7 @@ mod token;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
+pub(crate) use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith};
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_base::ordering::Order;
 use dkc_inventory::observed::CertificateView;
@@ -29,9 +29,9 @@ use dkc_inventory::render;
 use dkc_net::certificates::params::params;
 use dkc_platform::durable_file;
 use rcgen::{BasicConstraints, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256};
-pub use revoked::{save_revocations, saved_revocations};
-pub use rotation::{begin_rotation, end_rotation, replace_lost, retire, switch};
-pub use sign::Subject;
+pub(crate) use revoked::{save_revocations, saved_revocations};
+pub(crate) use rotation::{begin_rotation, end_rotation, replace_lost, retire, switch};
+pub(crate) use sign::Subject;
 pub(crate) use token::new_token;
 
 use crate::hosts::observe::certificates::{days_left, view};
@@ -111,7 +111,7 @@ impl From<AuthorityError> for CommandError {
     }
 }
 
-pub struct Authority {
+pub(crate) struct Authority {
     /// The certificates that nodes trust. There are two during a rotation.
     anchors_pem: String,
     /// Expiry, in seconds since the Unix epoch.
@@ -123,7 +123,7 @@ pub struct Authority {
 
 /// Remaining lifetime of one cluster's authority, for `check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuthorityAge {
+pub(crate) struct AuthorityAge {
     pub cluster: String,
     pub days_left: i64,
     /// Whether it signs issuers for servers.
@@ -132,7 +132,7 @@ pub struct AuthorityAge {
 
 impl Authority {
     /// Opens the cluster's authority below `root` (`<root>/<cluster>/`). Never creates anything.
-    pub fn open(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<Self, AuthorityError> {
+    pub(crate) fn open(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<Self, AuthorityError> {
         let dir = root.join(cluster.as_str());
         rotation::complete_switch(&dir)?;
         let (certificate, key) = (dir.join(CERTIFICATE), dir.join(KEY));
@@ -162,12 +162,12 @@ impl Authority {
     }
 
     /// Returns the certificates that nodes trust, as PEM.
-    pub fn anchors_pem(&self) -> &str {
+    pub(crate) fn anchors_pem(&self) -> &str {
         &self.anchors_pem
     }
 
     /// Returns the facts about the authority that a plan needs.
-    pub fn view(&self) -> AuthorityView {
+    pub(crate) fn view(&self) -> AuthorityView {
         AuthorityView {
             anchors: render::digest(&self.anchors_pem),
             key_id: self.key_id.clone(),
@@ -177,7 +177,7 @@ impl Authority {
 
     /// Opens the cluster's authority, creating it if it is missing. Refuses to create one for a cluster that
     /// has already been bootstrapped (`is_bootstrapped`).
-    pub fn make(
+    pub(crate) fn make(
         root: &Path,
         cluster: &ClusterName,
         id: ClusterId,
@@ -205,7 +205,7 @@ fn is_exposed(key: &Path) -> bool {
 }
 
 /// Returns the id of an earlier cluster with the same name, if its authority is still in the directory.
-pub fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<ClusterId> {
+pub(crate) fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<ClusterId> {
     match Authority::open(root, cluster, id) {
         Err(AuthorityError::Foreign { found, .. }) => found.strip_prefix(COMMON_NAME_PREFIX)?.parse().ok(),
         _ => None,
@@ -214,7 +214,11 @@ pub fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<
 
 /// Moves the authority of an earlier cluster with the same name to `<cluster>.<id>`. Its files are kept, but
 /// it no longer signs anything. This is idempotent.
-pub fn archive_previous(root: &Path, cluster: &ClusterName, old: ClusterId) -> Result<(), AuthorityError> {
+pub(crate) fn archive_previous(
+    root: &Path,
+    cluster: &ClusterName,
+    old: ClusterId,
+) -> Result<(), AuthorityError> {
     let dir = root.join(cluster.as_str());
     let certificate = dir.join(CERTIFICATE);
     if !certificate.exists() {
@@ -258,7 +262,7 @@ fn make_directory(dir: &Path) -> Result<(), AuthorityError> {
 }
 
 /// Lists every authority below `root` with its remaining days.
-pub fn ages(root: &Path) -> Result<Vec<AuthorityAge>, AuthorityError> {
+pub(crate) fn ages(root: &Path) -> Result<Vec<AuthorityAge>, AuthorityError> {
     let Ok(entries) = std::fs::read_dir(root) else { return Ok(Vec::new()) };
     let mut ages = Vec::new();
     for entry in entries.flatten() {
@@ -278,13 +282,16 @@ pub fn ages(root: &Path) -> Result<Vec<AuthorityAge>, AuthorityError> {
 }
 
 /// Returns a summary of the certificate of a cluster's authority, if the file exists.
-pub fn certificate(root: &Path, cluster: &ClusterName) -> Result<Option<CertificateView>, AuthorityError> {
+pub(crate) fn certificate(
+    root: &Path,
+    cluster: &ClusterName,
+) -> Result<Option<CertificateView>, AuthorityError> {
     let path = root.join(cluster.as_str()).join(CERTIFICATE);
     if path.exists() { Ok(view(&read(&path)?)) } else { Ok(None) }
 }
 
 /// Returns the facts that a plan needs about a cluster's authority, or `None` if it is missing.
-pub fn view_if_present(
+pub(crate) fn view_if_present(
     root: &Path,
     cluster: &ClusterName,
     id: ClusterId,

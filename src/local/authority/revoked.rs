@@ -29,7 +29,11 @@ fn create_directory(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Adds these revocations to the copy.
-pub fn save_revocations(root: &Path, cluster: &str, revoked: &Revocations) -> Result<(), AuthorityError> {
+pub(crate) fn save_revocations(
+    root: &Path,
+    cluster: &str,
+    revoked: &Revocations,
+) -> Result<(), AuthorityError> {
     let dir = directory(root, cluster);
     for (uuid, slave) in revoked {
         let path = dir.join(uuid.to_string());
@@ -43,7 +47,7 @@ pub fn save_revocations(root: &Path, cluster: &str, revoked: &Revocations) -> Re
 }
 
 /// Reads the copy. A damaged entry is an error, because skipping it would admit a revoked slave.
-pub fn saved_revocations(root: &Path, cluster: &ClusterName) -> Result<Revocations, AuthorityError> {
+pub(crate) fn saved_revocations(root: &Path, cluster: &ClusterName) -> Result<Revocations, AuthorityError> {
     let (dir, mut revoked) = (directory(root, cluster.as_str()), Revocations::new());
     let entries = match std::fs::read_dir(&dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(revoked),

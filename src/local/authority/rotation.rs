@@ -22,7 +22,7 @@ const RETIRED_KEY: &str = "retired.key";
 
 /// Progress of a rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rotation {
+pub(crate) enum Rotation {
     None,
     /// The next authority exists and does not sign yet.
     Started,
@@ -30,7 +30,11 @@ pub enum Rotation {
     Switched,
 }
 
-pub fn rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<Rotation, AuthorityError> {
+pub(crate) fn rotation(
+    root: &Path,
+    cluster: &ClusterName,
+    id: ClusterId,
+) -> Result<Rotation, AuthorityError> {
     // Completes a switch that was interrupted.
     Authority::open(root, cluster, id)?;
     let dir = root.join(cluster.as_str());
@@ -43,7 +47,11 @@ pub fn rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<Rot
 }
 
 /// Creates the next authority, unless a rotation is in progress.
-pub fn begin_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
+pub(crate) fn begin_rotation(
+    root: &Path,
+    cluster: &ClusterName,
+    id: ClusterId,
+) -> Result<(), AuthorityError> {
     match rotation(root, cluster, id)? {
         Rotation::None => {
             create_authority_files(&root.join(cluster.as_str()), id, NEXT_CERTIFICATE, NEXT_KEY)
@@ -53,7 +61,7 @@ pub fn begin_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Resu
 }
 
 /// Makes the next authority the signing one.
-pub fn switch(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
+pub(crate) fn switch(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
     if rotation(root, cluster, id)? != Rotation::Started {
         return Ok(());
     }
@@ -64,7 +72,7 @@ pub fn switch(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), A
 }
 
 /// Removes the previous authority.
-pub fn end_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
+pub(crate) fn end_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
     if rotation(root, cluster, id)? != Rotation::Switched {
         return Ok(());
     }
@@ -75,7 +83,7 @@ pub fn end_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result
 }
 
 /// Sets aside an authority that was replaced from another inventory. It then counts as missing.
-pub fn retire(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
+pub(crate) fn retire(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
     if rotation(root, cluster, id)? != Rotation::None {
         return Err(AuthorityError::Rotating { cluster: cluster.clone() });
     }
@@ -85,7 +93,7 @@ pub fn retire(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), A
 }
 
 /// Creates an authority whose rotation has reached its second step, with `anchors_pem` as the previous one.
-pub fn replace_lost(
+pub(crate) fn replace_lost(
     root: &Path,
     cluster: &ClusterName,
     id: ClusterId,

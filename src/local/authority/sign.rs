@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::{Authority, AuthorityError};
 
 /// The TLS files of a node. After they are written to the node, its private keys exist nowhere else.
-pub struct NodeFiles {
+pub(crate) struct NodeFiles {
     /// The node's private key and leaf certificate.
     pub node_pem: String,
     /// Key and certificate of a server's issuer.
@@ -23,7 +23,7 @@ pub struct NodeFiles {
 
 /// The subject of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subject {
+pub(crate) struct Subject {
     pub cluster_id: ClusterId,
     pub is_server: bool,
     pub node: NodeUuid,
@@ -51,7 +51,7 @@ impl Subject {
 
 impl Authority {
     /// Creates keys and certificates for the subject.
-    pub fn issue(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
+    pub(crate) fn issue(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
         let certificate_error =
             |source| AuthorityError::Certificate { what: subject.uri(CertificateRole::Server), source };
         let issuer_pem = if subject.is_server && self.is_delegating {
@@ -64,7 +64,7 @@ impl Authority {
     }
 
     /// Creates the key and certificate of a backup node. It names no namespace, so it allows no write.
-    pub fn issue_for_backup_node(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
+    pub(crate) fn issue_for_backup_node(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
         let slave = Subject { is_server: false, namespaces: Vec::new(), addresses: Vec::new(), ..*subject };
         let uris = [slave.uris(), vec![certificate::BACKUP_URI.to_owned()]].concat();
         let node_pem = leaf_params(&uris, &[], validity(LEAF_DAYS, self.until_s))

@@ -9,7 +9,7 @@ use super::Authority;
 
 /// Generates a token that names the cluster's authorities and the servers that are not leaving. Also returns
 /// the hash of its secret, which the cluster stores. Without servers or an authority, the token is unusable.
-pub fn new_token(
+pub(crate) fn new_token(
     cluster: ClusterId,
     id: TokenId,
     nodes: &[Node],

@@ -157,7 +157,7 @@ impl Store {
             ))
     }
 
-    pub fn audit_file(&self) -> PathBuf {
+    pub(crate) fn audit_file(&self) -> PathBuf {
         self.dir.join(AUDIT_FILE)
     }
 

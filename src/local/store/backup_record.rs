@@ -45,7 +45,7 @@ pub(crate) struct RecordedPlace {
 
 impl RecordedPlace {
     /// Returns `None` if the text is no absolute place, or has a password after a user's name.
-    pub fn location(&self) -> Option<BackupLocation> {
+    pub(crate) fn location(&self) -> Option<BackupLocation> {
         let location = BackupLocation::parse(&self.place).ok()?;
         let is_valid = match &location {
             BackupLocation::Directory(path) => path.is_absolute(),
@@ -60,7 +60,7 @@ impl RecordedPlace {
 
 impl BackupRecord {
     /// Takes the valid parts of another copy that are newer.
-    pub fn merge(&mut self, other: BackupRecord) {
+    pub(crate) fn merge(&mut self, other: BackupRecord) {
         if other.recipients_changed_ms > self.recipients_changed_ms
             && other.recipients.len() <= seal::RECIPIENTS_MAX
             && other.recipients.iter().all(|key| seal::parse_recipient(key).is_ok())
@@ -76,7 +76,13 @@ impl BackupRecord {
     }
 
     /// Sets the time of a cluster's newest backup in a place.
-    pub fn set_newest(&mut self, place: &BackupLocation, cluster_id: ClusterId, newest_ms: u64, now_ms: u64) {
+    pub(crate) fn set_newest(
+        &mut self,
+        place: &BackupLocation,
+        cluster_id: ClusterId,
+        newest_ms: u64,
+        now_ms: u64,
+    ) {
         // Another operator's clock may be ahead.
         let changed_ms =
             self.places.iter().map(|entry| entry.changed_ms.saturating_add(1)).fold(now_ms, u64::max);
@@ -89,7 +95,7 @@ impl BackupRecord {
     }
 
     /// Returns the places that still have backups.
-    pub fn used_places(&self) -> impl Iterator<Item = &RecordedPlace> {
+    pub(crate) fn used_places(&self) -> impl Iterator<Item = &RecordedPlace> {
         self.places.iter().filter(|entry| entry.newest_ms > 0)
     }
 }

@@ -33,7 +33,7 @@ const DIRECTORY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Something that only one operation at a time may change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Claim {
+pub(crate) enum Claim {
     /// A cluster's members, files and fault tolerance, and its part of the inventory.
     Cluster(ClusterName),
     /// A node's process.
@@ -50,7 +50,7 @@ pub enum Claim {
 
 impl Claim {
     /// Returns whether the claim is on a part of a cluster, rather than on the operation's own files.
-    pub fn is_on_cluster(&self) -> bool {
+    pub(crate) fn is_on_cluster(&self) -> bool {
         !matches!(self, Claim::Backup(_) | Claim::Journal(_))
     }
 
@@ -94,7 +94,7 @@ impl RunningOperation {
 }
 
 /// The claims of this process's operation. Dropping the value releases them.
-pub struct HeldClaims {
+pub(crate) struct HeldClaims {
     store: Store,
     path: PathBuf,
     file: Flock<File>,
@@ -103,14 +103,14 @@ pub struct HeldClaims {
 
 impl HeldClaims {
     /// Releases the claims on clusters, and keeps those on the operation's own files.
-    pub fn release_clusters(&mut self) -> Result<(), CommandError> {
+    pub(crate) fn release_clusters(&mut self) -> Result<(), CommandError> {
         let _directory = self.store.lock_running()?;
         self.running.claims.retain(|claim| !claim.is_on_cluster());
         self.write()
     }
 
     /// Returns whether `lock break` has taken the claims away.
-    pub fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         !self.path.exists()
     }
 

@@ -17,7 +17,7 @@ const FILE_MODE: u32 = 0o600;
 const FILE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Reads a text file. Returns `None` if it does not exist.
-pub fn read(path: &Path) -> Result<Option<String>, CommandError> {
+pub(crate) fn read(path: &Path) -> Result<Option<String>, CommandError> {
     let Some(file) = open_existing(path)? else { return Ok(None) };
     let mut bytes = Vec::new();
     file.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|e| unreadable(path, &e))?;
@@ -34,13 +34,13 @@ fn broken_file_error(path: &Path, cause: String) -> CommandError {
 
 /// Replaces a file atomically. After success the new text survives a power cut. On failure the old text
 /// remains. If the path is a symlink, its target is replaced.
-pub fn replace(path: &Path, text: &str) -> Result<(), CommandError> {
+pub(crate) fn replace(path: &Path, text: &str) -> Result<(), CommandError> {
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     durable_file::replace(&target, text.as_bytes(), FILE_MODE).map_err(|e| cannot("write", path, &e))
 }
 
 /// Appends one line to a file, durably.
-pub fn append_line(path: &Path, line: &str) -> Result<(), CommandError> {
+pub(crate) fn append_line(path: &Path, line: &str) -> Result<(), CommandError> {
     let append = || -> std::io::Result<()> {
         let is_new = !path.exists();
         let mut file = OpenOptions::new().append(true).create(true).mode(FILE_MODE).open(path)?;
@@ -52,27 +52,27 @@ pub fn append_line(path: &Path, line: &str) -> Result<(), CommandError> {
 }
 
 /// Opens a file for reading. Returns `None` if it does not exist.
-pub fn open_existing(path: &Path) -> Result<Option<File>, CommandError> {
+pub(crate) fn open_existing(path: &Path) -> Result<Option<File>, CommandError> {
     durable_file::if_exists(File::open(path)).map_err(|e| unreadable(path, &e))
 }
 
 /// Opens a file to lock or write, creating it if missing.
-pub fn open_private(path: &Path) -> std::io::Result<File> {
+pub(crate) fn open_private(path: &Path) -> std::io::Result<File> {
     OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(path)
 }
 
 /// Creates a directory that only its owner can enter, with its parents.
-pub fn make_private_dir(dir: &Path) -> Result<(), CommandError> {
+pub(crate) fn make_private_dir(dir: &Path) -> Result<(), CommandError> {
     durable_file::create_private_directory(dir).map_err(|e| cannot("create the directory", dir, &e))
 }
 
 /// Returns the error for a file that cannot be changed or locked.
-pub fn cannot(verb: &str, path: &Path, error: &std::io::Error) -> CommandError {
+pub(crate) fn cannot(verb: &str, path: &Path, error: &std::io::Error) -> CommandError {
     CommandError::new(&codes::INVENTORY_UNWRITABLE, format!("cannot {verb} {}", path.display()))
         .cause(error.to_string())
 }
 
-pub fn unreadable(path: &Path, error: &std::io::Error) -> CommandError {
+pub(crate) fn unreadable(path: &Path, error: &std::io::Error) -> CommandError {
     CommandError::new(&codes::INVENTORY_UNREADABLE, format!("cannot read {}", path.display()))
         .cause(error.to_string())
 }

@@ -41,7 +41,7 @@ impl Store {
     }
 
     /// Reads a kept generation.
-    pub fn load_generation(&self, generation: Generation) -> Result<Inventory, CommandError> {
+    pub(crate) fn load_generation(&self, generation: Generation) -> Result<Inventory, CommandError> {
         let file = self.generation_file(generation);
         let text = files::read(&file)?.ok_or_else(|| {
             CommandError::new(&codes::GENERATION_UNKNOWN, format!("generation {generation} is not kept"))

@@ -96,7 +96,7 @@ impl InventoryGuard {
     }
 
     /// Saves the inventory over an unreadable file, which is kept under another name.
-    pub fn save_over_broken(&self, inventory: &Inventory) -> Result<PathBuf, CommandError> {
+    pub(crate) fn save_over_broken(&self, inventory: &Inventory) -> Result<PathBuf, CommandError> {
         self.still_held()?;
         let path = self.store.inventory_file();
         let broken_path = path.with_extension(format!("broken-{}", inventory.generation));
@@ -129,7 +129,7 @@ impl Drop for InventoryGuard {
 
 impl Store {
     /// Returns the lock's current holder, or `None` if the lock is free.
-    pub fn lock_owner(&self) -> Result<Option<Owner>, CommandError> {
+    pub(crate) fn lock_owner(&self) -> Result<Option<Owner>, CommandError> {
         let Some(file) = files::open_existing(&lock_path(self))? else { return Ok(None) };
         match Flock::lock(file, FlockArg::LockSharedNonblock) {
             Ok(_free) => Ok(None),
@@ -138,7 +138,7 @@ impl Store {
     }
 
     /// Breaks the lock and the claims on clusters. Their holders can no longer write the inventory.
-    pub fn break_lock(&self) -> Result<(), CommandError> {
+    pub(crate) fn break_lock(&self) -> Result<(), CommandError> {
         self.break_claims()?;
         files::replace(&lock_path(self), "")
     }

@@ -38,7 +38,8 @@ pub use owner::Owner;
 use parking_lot::Mutex;
 pub(crate) use sightings::Sighting;
 pub use staged::StagedChange;
-pub use state::{history_file, holder, now_text};
+pub use state::holder;
+pub(crate) use state::{history_file, now_text};
 
 use crate::errors::{CommandError, State, codes};
 
@@ -46,9 +47,9 @@ use crate::errors::{CommandError, State, codes};
 pub(crate) const BACKUPS_DIRECTORY: &str = "backups";
 
 /// Name of the file that marks a playground's inventory, whose nodes do not use systemd.
-pub const SUPERVISED_MARKER: &str = ".supervised";
+pub(crate) const SUPERVISED_MARKER: &str = ".supervised";
 /// The inventory's file inside its directory.
-pub const INVENTORY_FILE: &str = "inventory.yaml";
+pub(crate) const INVENTORY_FILE: &str = "inventory.yaml";
 
 /// The inventory directory. Creating the value opens no file.
 #[derive(Debug, Clone)]
@@ -98,7 +99,7 @@ impl Store {
 
     /// Adds a `.gitignore` that excludes the contents of a subdirectory, because the inventory may be in a
     /// Git repository.
-    pub fn keep_out_of_git(&self, directory: &str) -> Result<(), CommandError> {
+    pub(crate) fn keep_out_of_git(&self, directory: &str) -> Result<(), CommandError> {
         let path = self.dir().join(directory).join(".gitignore");
         files::make_private_dir(&self.dir().join(directory))?;
         if path.exists() { Ok(()) } else { files::replace(&path, "*\n") }
@@ -109,7 +110,7 @@ impl Store {
     }
 
     /// Returns the directory of the certificate authorities. It has one subdirectory per cluster.
-    pub fn authority_dir(&self) -> PathBuf {
+    pub(crate) fn authority_dir(&self) -> PathBuf {
         self.dir.join("authority")
     }
 
@@ -159,6 +160,6 @@ fn parse(text: &str, file: &Path) -> Result<Inventory, CommandError> {
 }
 
 /// Returns the directory of the journals of the inventory that has this directory of authorities.
-pub fn journal_dir_for(authority_dir: &Path) -> PathBuf {
+pub(crate) fn journal_dir_for(authority_dir: &Path) -> PathBuf {
     authority_dir.with_file_name("journal")
 }

@@ -78,7 +78,7 @@ impl InventoryGuard {
     }
 
     /// Discards the staged change but keeps its version. Succeeds if nothing is staged.
-    pub fn discard_staged(&self, cluster: &ClusterName) -> Result<(), CommandError> {
+    pub(crate) fn discard_staged(&self, cluster: &ClusterName) -> Result<(), CommandError> {
         let path = self.store().staged_file(cluster);
         let version = match self.store().staged(cluster) {
             Ok(None) => return Ok(()),

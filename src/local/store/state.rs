@@ -22,7 +22,7 @@ pub(super) fn config_dir() -> Option<PathBuf> {
 }
 
 /// Returns the path of the prompt's history file.
-pub fn history_file() -> Option<PathBuf> {
+pub(crate) fn history_file() -> Option<PathBuf> {
     Some(user_dir(ProjectDirs::state_dir, ".local/state")?.join("history"))
 }
 
@@ -38,6 +38,6 @@ pub fn holder() -> String {
 }
 
 /// Returns the current UTC time in RFC 3339 format, to the second.
-pub fn now_text() -> String {
+pub(crate) fn now_text() -> String {
     dkc_inventory::calendar::to_the_second(dkc_platform::clock::now_ms())
 }

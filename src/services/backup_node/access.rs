@@ -41,12 +41,12 @@ pub(crate) struct NodeAccess {
 
 impl NodeAccess {
     /// Returns whether a backup node has started this process.
-    pub fn is_given() -> bool {
+    pub(crate) fn is_given() -> bool {
         std::env::var_os(NODE_DIR_VARIABLE).is_some()
     }
 
     /// Returns `None` unless the variable is set. Otherwise it makes sure that the inventory exists.
-    pub fn from_environment() -> Result<Option<NodeAccess>, CommandError> {
+    pub(crate) fn from_environment() -> Result<Option<NodeAccess>, CommandError> {
         let Some(dir) = std::env::var_os(NODE_DIR_VARIABLE).filter(|dir| !dir.is_empty()) else {
             return Ok(None);
         };
@@ -69,7 +69,7 @@ impl NodeAccess {
     }
 
     /// Makes the session use the node ports. Updates the inventory now, and then until the shell ends.
-    pub async fn attach(self, session: &Session) {
+    pub(crate) async fn attach(self, session: &Session) {
         session.world.use_node_ports(self.ports.clone());
         if let Err(cause) = self.refresh().await {
             session.ui.warn(&format!("the list of servers may be out of date: {cause}"));

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::http::{Request, Response};
 
-pub struct Access {
+pub(crate) struct Access {
     port: u16,
     /// The random path prefix of all URLs, with a slash at both ends.
     root: String,
@@ -29,7 +29,7 @@ fn is_same_secret(given: &str, wanted: &str) -> bool {
 }
 
 impl Access {
-    pub fn new(port: u16) -> Access {
+    pub(crate) fn new(port: u16) -> Access {
         Access {
             port,
             root: format!("/{}/", &random_secret()[16..]),
@@ -38,13 +38,13 @@ impl Access {
         }
     }
 
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         format!("http://127.0.0.1:{}{}#{}", self.port, self.root, self.secret.lock())
     }
 
     /// Checks `Host`, `Origin` and the path prefix, and returns the rest of the path. Any port is accepted,
     /// because a forwarded port may have another number.
-    pub fn path<'r>(&self, request: &'r Request) -> Result<&'r str, Response> {
+    pub(crate) fn path<'r>(&self, request: &'r Request) -> Result<&'r str, Response> {
         let host = request.header("host").unwrap_or_default();
         let name = host
             .rsplit_once(':')
@@ -69,7 +69,7 @@ impl Access {
     }
 
     /// Exchanges the one-time secret for the cookie. Afterwards [`Access::address`] contains a new secret.
-    pub fn enter(&self, given: &str) -> Result<Response, Response> {
+    pub(crate) fn enter(&self, given: &str) -> Result<Response, Response> {
         let mut secret = self.secret.lock();
         if !is_same_secret(given, &secret) {
             return Err(unauthorized_response());
@@ -79,7 +79,7 @@ impl Access {
         Ok(Response { cookie: Some(cookie), ..Response::json(()) })
     }
 
-    pub fn check_cookie(&self, request: &Request) -> Result<(), Response> {
+    pub(crate) fn check_cookie(&self, request: &Request) -> Result<(), Response> {
         let mut cookies = request.header("cookie").unwrap_or_default().split(';');
         cookies
             .any(|cookie| is_same_secret(cookie.trim(), &self.cookie))

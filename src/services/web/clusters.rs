@@ -30,7 +30,7 @@ const CACHE_TTL: Duration = Duration::from_millis(300);
 const REFUSED_PAUSE: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
-pub struct Clusters(Mutex<BTreeMap<ClusterName, Arc<tokio::sync::Mutex<Watch>>>>);
+pub(crate) struct Clusters(Mutex<BTreeMap<ClusterName, Arc<tokio::sync::Mutex<Watch>>>>);
 
 #[derive(Default)]
 struct Watch {
@@ -68,7 +68,7 @@ impl RefusedHosts {
 }
 
 impl Clusters {
-    pub async fn sample(
+    pub(crate) async fn sample(
         &self,
         session: &Session,
         inventory: &Inventory,

@@ -19,7 +19,7 @@ const UNUSED_OPTIONS: [&str; 3] = ["help", "follow", "watch"];
 const PASSWORD_OPTIONS: [&str; 2] = ["--password", "--tls"];
 
 #[derive(Serialize, Deserialize)]
-pub struct Form {
+pub(crate) struct Form {
     group: String,
     title: String,
     command: String,
@@ -66,11 +66,11 @@ enum Kind {
 }
 
 #[derive(Serialize)]
-pub struct Forms(Vec<Form>);
+pub(crate) struct Forms(Vec<Form>);
 
 impl Forms {
     /// `root` must be built. `task_of` returns the heading for a verb, or `None` if it belongs to the shell.
-    pub fn new(root: &'static Command, task_of: impl Fn(&str) -> Option<&'static str>) -> Forms {
+    pub(crate) fn new(root: &'static Command, task_of: impl Fn(&str) -> Option<&'static str>) -> Forms {
         let mut forms: Vec<Form> = serde_json::from_str(COMMON_FORMS).expect("a test reads them");
         let all = commands_below(root);
         let is_left_out = |command: &Command| {
@@ -115,7 +115,7 @@ impl Forms {
         Forms(forms)
     }
 
-    pub fn for_command(&self, command: &str) -> Option<&Form> {
+    pub(crate) fn for_command(&self, command: &str) -> Option<&Form> {
         self.0.iter().find(|form| form.command == command)
     }
 }
@@ -179,13 +179,13 @@ fn declared_fields(command: &'static Command) -> Vec<Field> {
 
 impl Form {
     /// Returns the name of the file for the output of these words, if it is a secret.
-    pub fn secret_file(&self, words: &[String]) -> Option<String> {
+    pub(crate) fn secret_file(&self, words: &[String]) -> Option<String> {
         let has_password = words.iter().any(|word| PASSWORD_OPTIONS.contains(&word.as_str()));
         self.file.clone().or(has_password.then(|| "password.txt".into()))
     }
 
     /// Returns the words of the command. `typed` maps each field's option to the text that was entered.
-    pub fn to_words(&self, typed: &BTreeMap<String, String>) -> Vec<String> {
+    pub(crate) fn to_words(&self, typed: &BTreeMap<String, String>) -> Vec<String> {
         let (mut words, mut rest): (Vec<String>, Vec<&str>) =
             (self.command.split(' ').map(Into::into).collect(), Vec::new());
         for Field { option, kind, .. } in &self.fields {

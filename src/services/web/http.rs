@@ -19,7 +19,7 @@ const COMMON_HEADERS: &str = "Cache-Control: no-store\r\n\
     X-Frame-Options: DENY\r\n";
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Request {
+pub(crate) struct Request {
     pub method: String,
     pub path: String,
     /// Names in lower case; values of one name joined by commas.
@@ -28,7 +28,7 @@ pub struct Request {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Response {
+pub(crate) struct Response {
     pub status: u16,
     pub kind: &'static str,
     pub cookie: Option<String>,
@@ -37,7 +37,7 @@ pub struct Response {
 
 impl Request {
     /// Takes the first request off the input once it is whole.
-    pub fn take(input: &mut Vec<u8>) -> Result<Option<Request>, Response> {
+    pub(crate) fn take(input: &mut Vec<u8>) -> Result<Option<Request>, Response> {
         let too_large = || Response::text(413, format!("a request has at most {REQUEST_MAX_BYTES} bytes"));
         let Some(head) = RequestHead::parse(input).map_err(|error| Response::text(400, error))? else {
             return if input.len() > REQUEST_MAX_BYTES { Err(too_large()) } else { Ok(None) };
@@ -56,30 +56,30 @@ impl Request {
         Ok(Some(request))
     }
 
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(String::as_str)
     }
 
-    pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Response> {
+    pub(crate) fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Response> {
         serde_json::from_slice(&self.body).map_err(|error| Response::text(400, error))
     }
 }
 
 impl Response {
-    pub fn ok(kind: &'static str, body: impl Into<Vec<u8>>) -> Response {
+    pub(crate) fn ok(kind: &'static str, body: impl Into<Vec<u8>>) -> Response {
         Response { status: 200, kind, cookie: None, body: body.into() }
     }
 
-    pub fn text(status: u16, text: impl ToString) -> Response {
+    pub(crate) fn text(status: u16, text: impl ToString) -> Response {
         Response { status, ..Response::ok("text/plain", text.to_string()) }
     }
 
-    pub fn json(value: impl Serialize) -> Response {
+    pub(crate) fn json(value: impl Serialize) -> Response {
         serde_json::to_vec(&value)
             .map_or_else(|error| Response::text(500, error), |body| Response::ok("application/json", body))
     }
 
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let Response { status, kind, cookie, body } = self;
         let cookie = cookie.as_ref().map(|cookie| format!("Set-Cookie: {cookie}\r\n")).unwrap_or_default();
         let content = format!("Content-Type: {kind}; charset=utf-8\r\nContent-Length: {}\r\n", body.len());

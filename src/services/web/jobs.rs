@@ -26,7 +26,7 @@ const JOB_HISTORY_MAX: usize = 100;
 const STACK_BYTES: usize = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub struct Job {
+pub(crate) struct Job {
     id: u32,
     line: String,
     file: Option<String>,
@@ -36,7 +36,7 @@ pub struct Job {
 }
 
 #[derive(Default)]
-pub struct Jobs(Mutex<BTreeMap<u32, Arc<Job>>>);
+pub(crate) struct Jobs(Mutex<BTreeMap<u32, Arc<Job>>>);
 
 impl Job {
     fn start(
@@ -62,7 +62,11 @@ impl Job {
 
     /// Runs a read-only command that is not listed among the jobs. Returns its standard output, or its
     /// messages if it fails.
-    pub async fn output_of(outer: &Session, words: Vec<String>, limit: Duration) -> Result<Vec<u8>, String> {
+    pub(crate) async fn output_of(
+        outer: &Session,
+        words: Vec<String>,
+        limit: Duration,
+    ) -> Result<Vec<u8>, String> {
         // Treating the output as a secret keeps it apart from the messages.
         let job = Job::start(outer, 0, words, Remote::new(true), None)?;
         if !Retry::within(limit, POLL_INTERVAL).until(|| !job.is_open()).await {
@@ -73,7 +77,7 @@ impl Job {
         output.ok_or_else(|| job.remote.transcript().text.clone())
     }
 
-    pub fn summary(&self) -> Value {
+    pub(crate) fn summary(&self) -> Value {
         let transcript = self.remote.transcript();
         let state = match self.exit.get() {
             None if transcript.question.is_some() => "waits for you",
@@ -88,7 +92,7 @@ impl Job {
     }
 
     /// Returns the job's secret output. It is available only after the job has ended, and only once.
-    pub fn take_secret(&self) -> Option<Vec<u8>> {
+    pub(crate) fn take_secret(&self) -> Option<Vec<u8>> {
         self.exit.get()?;
         self.remote.transcript().secret.take()
     }
@@ -99,7 +103,12 @@ impl Job {
 }
 
 impl Jobs {
-    pub fn begin(&self, outer: &Session, words: Vec<String>, file: Option<String>) -> Result<u32, String> {
+    pub(crate) fn begin(
+        &self,
+        outer: &Session,
+        words: Vec<String>,
+        file: Option<String>,
+    ) -> Result<u32, String> {
         let mut jobs = self.0.lock();
         if jobs.values().filter(|job| job.is_open()).count() >= OPEN_JOBS_MAX {
             return Err(format!("{OPEN_JOBS_MAX} operations are open: answer or stop some of them first"));
@@ -112,17 +121,17 @@ impl Jobs {
         Ok(jobs.entry(job.id).or_insert(job).id)
     }
 
-    pub fn get(&self, id: u32) -> Option<Arc<Job>> {
+    pub(crate) fn get(&self, id: u32) -> Option<Arc<Job>> {
         self.0.lock().get(&id).cloned()
     }
 
     /// Returns a summary of each job, newest first.
-    pub fn summaries(&self) -> Vec<Value> {
+    pub(crate) fn summaries(&self) -> Vec<Value> {
         self.0.lock().values().rev().map(|job| job.summary()).collect()
     }
 
     /// Forwards Ctrl-C to the unfinished jobs, waits for them, and prints their output.
-    pub async fn stop(&self, outer: &Session) {
+    pub(crate) async fn stop(&self, outer: &Session) {
         let open: Vec<_> = self.0.lock().values().filter(|job| job.is_open()).cloned().collect();
         for job in &open {
             outer.ui.say(&format!("stopping at the next safe point: {}", job.line));

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 /// The temporary file that redirects the browser. Dropping this value removes the file.
-pub struct Launcher(PathBuf);
+pub(crate) struct Launcher(PathBuf);
 
 impl Launcher {
     /// Opens the URL. Returns `None` if there is no desktop or opening fails. The operator can then use the
     /// printed URL.
-    pub fn open(address: &str) -> Option<Launcher> {
+    pub(crate) fn open(address: &str) -> Option<Launcher> {
         ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().find_map(std::env::var_os)?;
         let launcher = Launcher(std::env::temp_dir().join(format!("dkc-web-{}.html", uuid::Uuid::new_v4())));
         let mut file = dkc_platform::durable_file::create_new(&launcher.0, 0o600).ok()?;

@@ -18,7 +18,7 @@ const COMMANDS: [&str; 4] = ["backup list", "show pair", "show slave", "token li
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Responds with the JSON output of the command, or with the reason why it failed.
-pub async fn list(
+pub(crate) async fn list(
     session: &Session,
     forms: &Forms,
     (command, typed): (String, BTreeMap<String, String>),

@@ -21,12 +21,12 @@ use clusters::Clusters;
 use dkc_cluster::config::PARAMETERS;
 use dkc_inventory::model::Inventory;
 use dkc_platform::accept;
-pub use forms::Forms;
+pub(crate) use forms::Forms;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::{Request, Response};
 use jobs::{Job, Jobs};
-pub use launcher::Launcher;
+pub(crate) use launcher::Launcher;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -62,7 +62,7 @@ const FILES: [(&str, &str, &str); 15] = [
     ("fields.js", SCRIPT, include_str!("page/fields.js")),
 ];
 
-pub struct Site<'s> {
+pub(crate) struct Site<'s> {
     session: &'s Session,
     access: Access,
     clusters: Clusters,
@@ -75,7 +75,7 @@ fn not_found() -> Response {
 }
 
 impl<'s> Site<'s> {
-    pub fn new(session: &'s Session, port: u16, forms: Forms) -> Site<'s> {
+    pub(crate) fn new(session: &'s Session, port: u16, forms: Forms) -> Site<'s> {
         Site {
             session,
             access: Access::new(port),
@@ -85,12 +85,12 @@ impl<'s> Site<'s> {
         }
     }
 
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         self.access.address()
     }
 
     /// Serves requests until Ctrl-C, then waits for the jobs to stop.
-    pub async fn serve(&self, listener: TcpListener) {
+    pub(crate) async fn serve(&self, listener: TcpListener) {
         let mut connections = FuturesUnordered::new();
         let mut acceptor = accept::Acceptor::new("web port", accept::PAUSE);
         loop {

@@ -27,7 +27,7 @@ impl Fields {
     }
 }
 
-pub fn draw(frame: &mut Frame<'_>, dashboard: &Dashboard, view: &View, palette: Palette) {
+pub(crate) fn draw(frame: &mut Frame<'_>, dashboard: &Dashboard, view: &View, palette: Palette) {
     let [all, keys] = Layout::vertical([Constraint::Min(3), Constraint::Length(1)]).areas(frame.area());
     let mut fields = Fields(Vec::new());
     let title = match view.subject(dashboard) {

@@ -42,16 +42,16 @@ const HELP: [&str; 13] = [
 
 /// Chooses the colours, or plain styles if colour is disabled.
 #[derive(Clone, Copy)]
-pub struct Palette {
+pub(crate) struct Palette {
     pub has_color: bool,
 }
 
 impl Palette {
-    pub fn color(self, color: Color) -> Style {
+    pub(crate) fn color(self, color: Color) -> Style {
         if self.has_color { Style::new().fg(color) } else { Style::new() }
     }
 
-    pub fn state(self, state: State) -> Style {
+    pub(crate) fn state(self, state: State) -> Style {
         self.color(match state {
             State::Running => Color::Green,
             State::Merging | State::Maintenance => Color::Cyan,
@@ -65,7 +65,7 @@ impl Palette {
     }
 }
 
-pub fn draw(
+pub(crate) fn draw(
     frame: &mut Frame<'_>,
     live: &ClusterMonitor,
     dashboard: &Dashboard,
@@ -334,7 +334,7 @@ fn tablet_row(tablet: &TabletLine) -> Row<'static> {
 }
 
 /// Lists a tablet's replicas, as in `0 1 2 +3`. A `+` marks a learner.
-pub fn voters(tablet: &TabletLine) -> String {
+pub(crate) fn voters(tablet: &TabletLine) -> String {
     let voters = tablet.voters.iter().map(MemberNo::to_string);
     let learners = tablet.learners.iter().map(|number| format!("+{number}"));
     voters.chain(learners).collect::<Vec<_>>().join(" ")
@@ -370,7 +370,7 @@ fn event_line(event: &Event, live: &ClusterMonitor, palette: Palette) -> Line<'s
 }
 
 /// Fills the screen with all slow commands, hot keys, big keys and busy clients that fit.
-pub fn draw_activity(frame: &mut Frame<'_>, live: &ClusterMonitor) {
+pub(crate) fn draw_activity(frame: &mut Frame<'_>, live: &ClusterMonitor) {
     let [list, keys] = Layout::vertical([Constraint::Min(0), Constraint::Length(1)]).areas(frame.area());
     let mut choices = (1..=ACTIVITY_ROWS_MAX).rev().map(|rows| activity::lines(&live.activity, rows));
     let mut lines = choices.find(|lines| lines.len() <= usize::from(list.height)).unwrap_or_default();
@@ -381,7 +381,7 @@ pub fn draw_activity(frame: &mut Frame<'_>, live: &ClusterMonitor) {
     frame.render_widget(Text::raw("q end  Esc back  p pause"), keys);
 }
 
-pub fn draw_help(frame: &mut Frame<'_>) {
+pub(crate) fn draw_help(frame: &mut Frame<'_>) {
     let width = HELP.iter().map(|line| line.len()).max().unwrap_or(0) as u16 + 4;
     let height = HELP.len() as u16 + 2;
     let area = frame.area();

@@ -6,8 +6,8 @@ use std::time::Duration;
 use dkc_inventory::live::{ClusterMonitor, Dashboard, ServerLine, SlaveLine, TabletLine};
 
 /// Bounds of the refresh interval.
-pub const INTERVAL_MIN: Duration = Duration::from_millis(500);
-pub const INTERVAL_MAX: Duration = Duration::from_secs(60);
+pub(crate) const INTERVAL_MIN: Duration = Duration::from_millis(500);
+pub(crate) const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// An input event, translated from a key press or a resize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub enum Pane {
     Events,
 }
 
-pub const PANES: [Pane; 4] = [Pane::Servers, Pane::Tablets, Pane::Slaves, Pane::Events];
+pub(crate) const PANES: [Pane; 4] = [Pane::Servers, Pane::Tablets, Pane::Slaves, Pane::Events];
 
 /// The server, tablet or slave whose details are shown.
 pub enum Subject<'a> {

@@ -7,7 +7,7 @@ use dkc_cluster::config::Protocol::{self, Memcache, Redis};
 use self::Equivalent::{Command, Forwarded, Pair, Parameter, Quota};
 
 #[derive(Clone, Copy)]
-pub enum Equivalent {
+pub(crate) enum Equivalent {
     /// A parameter, an example value, and a function that translates the typed value.
     Parameter(&'static str, &'static str, fn(&str) -> Option<String>),
     /// The quota of the namespace that clients of this protocol use.
@@ -21,10 +21,10 @@ pub enum Equivalent {
 }
 
 /// The row for the other directives that `serve` accepts and ignores.
-pub const TUNING: (&str, Equivalent) = ("dkc has no such setting", Command("show config"));
+pub(crate) const TUNING: (&str, Equivalent) = ("dkc has no such setting", Command("show config"));
 
 /// Each row has the names, with dashes for underscores, then one sentence and the equivalent.
-pub const SETTINGS: &[(&str, &str, Equivalent)] = &[
+pub(crate) const SETTINGS: &[(&str, &str, Equivalent)] = &[
     ("maxmemory", "dkc keeps data on disk, and limits the size of each namespace with a quota", Quota(Redis)),
     ("maxmemory-policy", "eviction is part of a namespace's quota, as lru, ttl or refuse", Quota(Redis)),
     (

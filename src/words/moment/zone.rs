@@ -31,7 +31,7 @@ const ABBREVIATIONS: &[(i32, &[&str])] = &[
 ];
 
 /// Returns the offsets that an abbreviation in lower case can mean, or `None` if it is unknown.
-pub fn offsets_named(name: &str) -> Option<Vec<Offset>> {
+pub(crate) fn offsets_named(name: &str) -> Option<Vec<Offset>> {
     let rows = ABBREVIATIONS.iter().filter(|(_, names)| names.contains(&name));
     let offsets: Vec<_> = rows.filter_map(|(minutes, _)| Offset::from_seconds(minutes * 60).ok()).collect();
     (!offsets.is_empty()).then_some(offsets)

@@ -7,7 +7,7 @@ use crate::words::target::{Kind, Resolver};
 
 /// Everything besides its words on which the meaning of a line depends.
 #[derive(Debug, Clone, Default)]
-pub struct Context {
+pub(crate) struct Context {
     pub inventory: Inventory,
     /// The cluster that was chosen with `use`.
     pub cluster: Option<ClusterName>,
@@ -30,22 +30,22 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn resolver(&self) -> Resolver<'_> {
+    pub(crate) fn resolver(&self) -> Resolver<'_> {
         Resolver::new(&self.inventory, self.cluster.as_ref())
     }
 
     /// Returns the cluster that was chosen with `use`, or else the first registered one.
-    pub fn likely_cluster(&self) -> Option<&ClusterName> {
+    pub(crate) fn likely_cluster(&self) -> Option<&ClusterName> {
         self.cluster.as_ref().or(self.inventory.clusters.keys().next())
     }
 
     /// Returns whether the word is the name of a registered configuration.
-    pub fn is_config(&self, word: &str) -> bool {
+    pub(crate) fn is_config(&self, word: &str) -> bool {
         self.inventory.configs.keys().any(|name| name.as_str() == word)
     }
 
     /// Returns whether the word is a noun or a target, either of which may precede the verb.
-    pub fn is_subject(&self, word: &str) -> bool {
+    pub(crate) fn is_subject(&self, word: &str) -> bool {
         Kind::from_noun(word).is_some() || !self.resolver().meanings(word).is_empty()
     }
 }

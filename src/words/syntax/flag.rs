@@ -7,7 +7,7 @@ use crate::words::spellings::{OPTIONS, rows};
 
 /// A word that is an option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Flag<'w> {
+pub(crate) struct Flag<'w> {
     /// The name or letter, without dashes.
     pub name: &'w str,
     /// The rest of the word. After a letter that takes no value, these are more letters.
@@ -17,7 +17,7 @@ pub struct Flag<'w> {
 
 impl<'w> Flag<'w> {
     /// Returns `None` for a bare word. `--` is a long option without a name.
-    pub fn parse(word: &'w str) -> Option<Flag<'w>> {
+    pub(crate) fn parse(word: &'w str) -> Option<Flag<'w>> {
         if let Some(long) = word.strip_prefix("--") {
             let (name, value) =
                 long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
@@ -31,18 +31,18 @@ impl<'w> Flag<'w> {
     }
 
     /// Finds the command's option by its own name or by a synonym.
-    pub fn find(&self, command: &'static Command) -> Option<&'static Arg> {
+    pub(crate) fn find(&self, command: &'static Command) -> Option<&'static Arg> {
         let others = rows(OPTIONS, self.name).flat_map(|names| names.split(' '));
         std::iter::once(self.name).chain(others).find_map(|name| slots::option(command, name))
     }
 
     /// Returns whether the next word is the value of this option.
-    pub fn takes_next_word(&self, arg: &Arg) -> bool {
+    pub(crate) fn takes_next_word(&self, arg: &Arg) -> bool {
         slots::takes_value(arg) && self.value.is_none()
     }
 }
 
 /// A negative number and `-` are values.
-pub fn is_option(word: &str) -> bool {
+pub(crate) fn is_option(word: &str) -> bool {
     Flag::parse(word).is_some()
 }

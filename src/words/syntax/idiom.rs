@@ -22,7 +22,7 @@ use crate::words::spellings::{self, FILLERS, has};
 use crate::words::target::Kind;
 
 #[derive(Debug, Clone, Copy)]
-pub struct Idiom {
+pub(crate) struct Idiom {
     pub pattern: &'static str,
     /// The command's arguments, or the advice of a refusal. It repeats the pattern's placeholders.
     pub template: &'static str,
@@ -34,7 +34,7 @@ pub struct Idiom {
 
 /// The words of a line that matches a pattern.
 #[derive(Debug, Default)]
-pub struct Match {
+pub(crate) struct Match {
     /// The number of fixed words. The idiom with the most wins.
     pub fixed: usize,
     values: Vec<(&'static str, Words)>,
@@ -42,14 +42,14 @@ pub struct Match {
 }
 
 impl Idiom {
-    pub fn find(&self, words: &[String], context: &Context) -> Option<Match> {
+    pub(crate) fn find(&self, words: &[String], context: &Context) -> Option<Match> {
         find(self.pattern, words, context)
     }
 }
 
 impl Match {
     /// Returns the words of a template, with the typed values for its placeholders.
-    pub fn fill(&self, template: &str) -> Words {
+    pub(crate) fn fill(&self, template: &str) -> Words {
         let fill = |word: &str| match self.values.iter().find(|(name, _)| *name == word) {
             Some((_, words)) => words.clone(),
             None => vec![word.to_owned()],
@@ -58,7 +58,7 @@ impl Match {
     }
 }
 
-pub fn is_placeholder(part: &str) -> bool {
+pub(crate) fn is_placeholder(part: &str) -> bool {
     part.bytes().all(|byte| byte.is_ascii_uppercase())
 }
 

@@ -19,7 +19,7 @@ const LETTERS_MAX: usize = 16;
 
 /// A line whose options have dkc's own names.
 #[derive(Clone, Default)]
-pub struct Outline {
+pub(crate) struct Outline {
     /// The commands from the verb down.
     pub commands: Vec<&'static Command>,
     /// How many of them the line names. The others are defaults.
@@ -46,7 +46,7 @@ pub struct Outline {
 
 impl Outline {
     /// Reads the words as the arguments of the last of `commands`.
-    pub fn from_arguments(commands: Vec<&'static Command>, rest: Words, context: &Context) -> Outline {
+    pub(crate) fn from_arguments(commands: Vec<&'static Command>, rest: Words, context: &Context) -> Outline {
         let mut outline =
             Outline { named: commands.len(), commands, rest: rest.clone(), ..Outline::default() };
         let takes_program = outline.command().get_positionals().any(Arg::is_last_set);
@@ -156,38 +156,38 @@ impl Outline {
         }
     }
 
-    pub fn command(&self) -> &'static Command {
+    pub(crate) fn command(&self) -> &'static Command {
         self.commands.last().expect("a verb")
     }
 
-    pub fn verb(&self) -> &'static str {
+    pub(crate) fn verb(&self) -> &'static str {
         self.commands[0].get_name()
     }
 
-    pub fn slots(&self) -> Slots {
+    pub(crate) fn slots(&self) -> Slots {
         Slots::for_command(self.command())
     }
 
-    pub fn path(&self) -> Words {
+    pub(crate) fn path(&self) -> Words {
         self.commands.iter().map(|command| command.get_name().to_owned()).collect()
     }
 
     /// Returns the command's full name, such as `backup create`.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         self.path().join(" ")
     }
 
     /// Returns the command's own declaration.
-    pub fn syntax(&self) -> &'static Syntax {
+    pub(crate) fn syntax(&self) -> &'static Syntax {
         Syntax::of(self.command())
     }
 
     /// Returns the declarations of the command and of those above it, nearest first.
-    pub fn syntaxes(&self) -> impl Iterator<Item = &'static Syntax> + '_ {
+    pub(crate) fn syntaxes(&self) -> impl Iterator<Item = &'static Syntax> + '_ {
         self.commands.iter().rev().map(|command| Syntax::of(command))
     }
 
-    pub fn is(&self, mark: Mark) -> bool {
+    pub(crate) fn is(&self, mark: Mark) -> bool {
         self.syntaxes().any(|syntax| syntax.marks.contains(&mark))
     }
 
@@ -196,7 +196,7 @@ impl Outline {
     }
 
     /// Returns whether a range stands where the command takes hosts.
-    pub fn has_host_range(&self) -> bool {
+    pub(crate) fn has_host_range(&self) -> bool {
         let values =
             self.options.iter().filter(|(arg, _)| slots::takes_hosts(arg)).flat_map(|(_, values)| values);
         let bare = if self.takes_bare_hosts() { &self.bare[..] } else { &[] };
@@ -204,7 +204,7 @@ impl Outline {
     }
 
     /// Expands ranges and applies the command's own forms. Returns the commands that the line stands for.
-    pub fn prepared(mut self, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    pub(crate) fn prepared(mut self, context: &Context) -> Result<Vec<Outline>, CommandError> {
         if self.takes_bare_hosts() {
             self.bare = host_range::expand(&self.bare)?;
         }
@@ -219,47 +219,47 @@ impl Outline {
     }
 
     /// Returns the error for a target that belongs to another cluster than the rest of the line.
-    pub fn two_clusters(&self, word: &str) -> CommandError {
+    pub(crate) fn two_clusters(&self, word: &str) -> CommandError {
         let message = format!("{} works on one cluster, and {word} belongs to another", self.name());
         CommandError::unchanged(&codes::AMBIGUOUS, message).next(crate::words::target::LIST_NODES)
     }
 
-    pub fn has_program(&self) -> bool {
+    pub(crate) fn has_program(&self) -> bool {
         !self.program.is_empty()
     }
 
-    pub fn has(&self, long: &str) -> bool {
+    pub(crate) fn has(&self, long: &str) -> bool {
         self.options.iter().any(|(arg, _)| arg.get_long() == Some(long))
     }
 
     /// Returns whether the line gives this option.
-    pub fn has_option(&self, wanted: &Arg) -> bool {
+    pub(crate) fn has_option(&self, wanted: &Arg) -> bool {
         self.options.iter().any(|(arg, _)| arg.get_id() == wanted.get_id())
     }
 
-    pub fn value(&self, wanted: &Arg) -> Option<&String> {
+    pub(crate) fn value(&self, wanted: &Arg) -> Option<&String> {
         self.options.iter().find(|(arg, _)| arg.get_id() == wanted.get_id())?.1.first()
     }
 
     /// Adds an option, if the command has it.
-    pub fn set(&mut self, long: &str, value: impl ToString) {
+    pub(crate) fn set(&mut self, long: &str, value: impl ToString) {
         self.options.extend(slots::option(self.command(), long).map(|arg| (arg, vec![value.to_string()])));
     }
 
     /// Removes an option that the command does not have, and returns its value.
-    pub fn take_unknown(&mut self, names: &str) -> Option<String> {
+    pub(crate) fn take_unknown(&mut self, names: &str) -> Option<String> {
         let at = self.unknown.iter().position(|(name, value)| has(names, name) && value.is_some())?;
         self.unknown.remove(at).1
     }
 
     /// Removes a noun that only repeats what the command works on, as in `restore c1 from backup nightly`.
-    pub fn without_noun(mut self, noun: &str, context: &Context) -> Outline {
+    pub(crate) fn without_noun(mut self, noun: &str, context: &Context) -> Outline {
         self.bare.retain(|word| word != noun || context.resolver().is_full_name(word));
         self
     }
 
     /// Reads `KEY VALUE` as `KEY=VALUE`, for the bare words that `is_key` accepts.
-    pub fn join_settings(&mut self, is_key: impl Fn(&str) -> bool) {
+    pub(crate) fn join_settings(&mut self, is_key: impl Fn(&str) -> bool) {
         let mut words = std::mem::take(&mut self.bare).into_iter();
         while let Some(word) = words.next() {
             let value = (!word.contains('=') && is_key(&word)).then(|| words.next()).flatten();
@@ -268,7 +268,7 @@ impl Outline {
     }
 
     /// Writes the line, with the options that name targets before the bare words.
-    pub fn to_words(&self) -> Words {
+    pub(crate) fn to_words(&self) -> Words {
         let Slots { cluster, server, slave, keyword, .. } = self.slots();
         let (mut first, mut last, mut bare) = (self.path(), Vec::new(), self.bare.clone());
         first.extend(bare.drain(..usize::from(keyword.is_some()).min(bare.len())));

@@ -6,7 +6,7 @@ use crate::words::arguments::CLUSTER;
 use crate::words::spellings::has;
 
 /// Finds an option by its long name, an alias or its letter.
-pub fn option(command: &'static Command, name: &str) -> Option<&'static Arg> {
+pub(crate) fn option(command: &'static Command, name: &str) -> Option<&'static Arg> {
     command.get_arguments().find(|arg| {
         arg.get_long() == Some(name)
             || arg.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
@@ -14,24 +14,24 @@ pub fn option(command: &'static Command, name: &str) -> Option<&'static Arg> {
     })
 }
 
-pub fn takes_value(arg: &Arg) -> bool {
+pub(crate) fn takes_value(arg: &Arg) -> bool {
     arg.get_action().takes_values() && !arg.is_require_equals_set()
 }
 
-pub fn takes_hosts(arg: &Arg) -> bool {
+pub(crate) fn takes_hosts(arg: &Arg) -> bool {
     has("HOST HOST:PORT SELECTOR", value_name(arg))
 }
 
-pub fn is_repeatable(arg: &Arg) -> bool {
+pub(crate) fn is_repeatable(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::Append)
 }
 
-pub fn value_name(arg: &Arg) -> &str {
+pub(crate) fn value_name(arg: &Arg) -> &str {
     arg.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str())
 }
 
 /// The places in which a command takes targets.
-pub struct Slots {
+pub(crate) struct Slots {
     pub cluster: Option<&'static Arg>,
     pub server: Option<&'static Arg>,
     pub slave: Option<&'static Arg>,
@@ -43,7 +43,7 @@ pub struct Slots {
 
 /// The kind of positional arguments that a command's parser accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Positional {
+pub(crate) enum Positional {
     Absent,
     /// Targets of any kind, which the command resolves itself.
     Selectors,
@@ -56,7 +56,7 @@ pub enum Positional {
 }
 
 impl Slots {
-    pub fn for_command(command: &'static Command) -> Slots {
+    pub(crate) fn for_command(command: &'static Command) -> Slots {
         let keyword = command.get_positionals().next().filter(|arg| !arg.get_possible_values().is_empty());
         let is_named_cluster = |arg: &&Arg| command.get_name() == "cluster" && value_name(arg) == "NAME";
         let bare: Vec<&Arg> = command

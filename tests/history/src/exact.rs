@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 use crate::operation::{Call, Operation, Outcome, Reply};
 
 /// The longest history that the exact search accepts. Longer ones take too much time.
-pub const EXACT_MAX_OPERATIONS: usize = 24;
+pub(crate) const EXACT_MAX_OPERATIONS: usize = 24;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum State {

@@ -41,7 +41,7 @@ pub mod transactions;
 mod violation;
 
 pub use check::{Report, check, check_key};
-pub use exact::{EXACT_MAX_OPERATIONS, is_linearizable};
+pub use exact::is_linearizable;
 pub use operation::{Call, Operation, Outcome, Reply};
 pub use text::{BadLine, parse, parse_line, write_line};
 pub use violation::{Kind, Verdict, Violation};

@@ -7,20 +7,20 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The only account that the server knows. Its name is also its secret.
-pub const ACCOUNT: &str = "S3RVER";
+pub(crate) const ACCOUNT: &str = "S3RVER";
 const PROGRAM: &str = "target/node/node_modules/s3rver/bin/s3rver.js";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of polls for the server's first answer, which amounts to half a minute.
 const TRIES_MAX: u32 = 600;
 
-pub struct S3Server {
+pub(crate) struct S3Server {
     child: Child,
     pub port: u16,
     pub directory: tempfile::TempDir,
 }
 
 impl S3Server {
-    pub fn started() -> S3Server {
+    pub(crate) fn started() -> S3Server {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("its address").port();
         drop(listener);
@@ -35,7 +35,7 @@ impl S3Server {
 
     /// Starts a server without waiting for it. `node` runs Node.js, for example in the network of a lab's
     /// host.
-    pub fn spawn(mut node: Command, address: &str, port: u16) -> S3Server {
+    pub(crate) fn spawn(mut node: Command, address: &str, port: u16) -> S3Server {
         let directory = tempfile::tempdir().expect("a directory");
         // The tests of two packages include this file, and `target` is at the root of their workspace.
         let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();

@@ -99,7 +99,7 @@ impl Assessment {
 impl Situation {
     /// Measures the situation. `used_bytes` is the space that a plan has taken on each host since it was
     /// observed.
-    pub fn assess(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Assessment {
+    pub(crate) fn assess(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Assessment {
         let mut assessment = self.ring.as_ref().map(assess_ring).unwrap_or_default();
         let mut digests = BTreeSet::from_iter(&self.observed_programs);
         for (name, node) in self.nodes.iter().filter(|(_, node)| node.is_installed) {
@@ -156,7 +156,7 @@ impl Situation {
         programs.all(|program| program.state.newest >= STATE_FORMAT_TREES)
     }
 
-    pub fn versions(&self, digest: &Option<String>) -> Option<&ProgramVersions> {
+    pub(crate) fn versions(&self, digest: &Option<String>) -> Option<&ProgramVersions> {
         self.programs.get(digest.as_ref()?)
     }
 }

@@ -25,7 +25,7 @@ impl DiskSpace {
     }
 
     /// Returns the space for more data if the server's state can grow by less than a quarter.
-    pub fn left_if_low(&self) -> Option<u64> {
+    pub(crate) fn left_if_low(&self) -> Option<u64> {
         self.left_bytes().filter(|left| *left < self.stored_bytes / 4)
     }
 }

@@ -82,7 +82,7 @@ pub(crate) enum Formats {
 
 impl Situation {
     /// Describes a cluster as it was observed.
-    pub fn from_observed(
+    pub(crate) fn from_observed(
         inventory: &Inventory,
         observed: &ObservedState,
         cluster: &ClusterName,

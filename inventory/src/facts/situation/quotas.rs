@@ -122,7 +122,7 @@ pub enum Cause {
 
 impl Excess {
     /// Returns the bytes above the quota.
-    pub fn over_bytes(&self) -> u64 {
+    pub(crate) fn over_bytes(&self) -> u64 {
         self.bytes.saturating_sub(self.quota.bytes_max)
     }
 
@@ -134,7 +134,7 @@ impl Excess {
 
 impl Quotas {
     /// Sums the servers' reports. Each server reports only the tablets that it leads.
-    pub fn from_reports(facts: &RingFacts<'_>) -> Quotas {
+    pub(crate) fn from_reports(facts: &RingFacts<'_>) -> Quotas {
         let mut quotas = Quotas::default();
         for part in facts.statuses.iter().flat_map(|status| &status.quotas) {
             *quotas.reported.entry(part.namespace.clone()).or_default() += part.bytes;
@@ -150,18 +150,18 @@ impl Quotas {
     }
 
     /// Records the quotas that a server reports. It need not have joined the ring yet.
-    pub fn observe(&mut self, server: NodeId, status: &ServerStatus) {
+    pub(crate) fn observe(&mut self, server: NodeId, status: &ServerStatus) {
         let quotas = status.quotas.iter().map(|part| (part.namespace.clone(), part.quota));
         self.by_server.push((server, quotas.gather()));
     }
 
-    pub fn enforce(&mut self, server: NodeId, quotas: BTreeMap<Namespace, Quota>) {
+    pub(crate) fn enforce(&mut self, server: NodeId, quotas: BTreeMap<Namespace, Quota>) {
         self.by_server.retain(|(other, _)| *other != server);
         self.by_server.push((server, quotas));
     }
 
     /// Returns whether the namespace refuses writes when it is full.
-    pub fn refuses(&self, namespace: &Namespace) -> bool {
+    pub(crate) fn refuses(&self, namespace: &Namespace) -> bool {
         self.by_server
             .iter()
             .filter_map(|(_, quotas)| quotas.get(namespace))
@@ -169,7 +169,7 @@ impl Quotas {
     }
 
     /// Stores the records of a restore in the tablets of `ring`.
-    pub fn restore(&mut self, growth: &Growth, ring: &RingMap) {
+    pub(crate) fn restore(&mut self, growth: &Growth, ring: &RingMap) {
         if growth.restores_all {
             (self.reported, self.unreported_bytes) = (BTreeMap::new(), 0);
         }
@@ -187,7 +187,7 @@ impl Quotas {
     }
 
     /// Gives every namespace the size that it has in the primary.
-    pub fn copy_sizes(&mut self, primary: &Quotas) {
+    pub(crate) fn copy_sizes(&mut self, primary: &Quotas) {
         self.reported.clone_from(&primary.reported);
         (self.unreported_bytes, self.is_copied) = (primary.unreported_bytes, true);
     }
@@ -195,7 +195,7 @@ impl Quotas {
     /// Returns the namespaces that exceed their quota, or may do so. `has_trees` says whether all servers can
     /// store collections as trees. If the members disagree, it takes the policy of the last in `by_server`,
     /// and the smallest quota with that policy.
-    pub fn over_quota(&self, ring: Option<&RingMap>, has_trees: bool) -> BTreeMap<Namespace, Excess> {
+    pub(crate) fn over_quota(&self, ring: Option<&RingMap>, has_trees: bool) -> BTreeMap<Namespace, Excess> {
         let members = ring.map(|ring| ring.nodes.iter().map(|node| node.node_id).gather::<BTreeSet<_>>());
         let of_members = self
             .by_server

@@ -39,7 +39,7 @@ pub(crate) struct Ring {
 
 impl Ring {
     /// Describes the ring that the servers report.
-    pub fn from_reports(
+    pub(crate) fn from_reports(
         inventory: &Inventory,
         observed: &ObservedState,
         cluster: &ClusterName,
@@ -102,7 +102,11 @@ impl Ring {
     }
 
     /// Returns the ring that the inventory's servers would bootstrap, of which those in `up` run.
-    pub fn after_bootstrap(inventory: &Inventory, name: &ClusterName, up: BTreeSet<NodeId>) -> Option<Ring> {
+    pub(crate) fn after_bootstrap(
+        inventory: &Inventory,
+        name: &ClusterName,
+        up: BTreeSet<NodeId>,
+    ) -> Option<Ring> {
         let cluster = inventory.clusters.get(name)?;
         let nodes = inventory.server_entries(name).iter().map(InitialMember::from).collect();
         let (tablets, replicas) = (cluster.tablets, cluster.replicas);
@@ -120,16 +124,16 @@ impl Ring {
         })
     }
 
-    pub fn map(&self) -> &RingMap {
+    pub(crate) fn map(&self) -> &RingMap {
         self.meta.ring().expect("a ring is made only from a bootstrapped state")
     }
 
-    pub fn can_write(&self, node: NodeId) -> bool {
+    pub(crate) fn can_write(&self, node: NodeId) -> bool {
         self.up.contains(&node) && !self.unwritable.contains(&node)
     }
 
     /// Returns the Raft groups, with `can_write` as the state of their voters.
-    pub fn quorums<'a>(&'a self, can_write: &'a dyn Fn(NodeId) -> bool) -> Quorums<'a> {
+    pub(crate) fn quorums<'a>(&'a self, can_write: &'a dyn Fn(NodeId) -> bool) -> Quorums<'a> {
         Quorums {
             ring: self.map(),
             meta_voters: &self.meta_voters,
@@ -140,18 +144,18 @@ impl Ring {
     }
 
     /// Returns the failures that the ring tolerates once all servers accept writes and have caught up.
-    pub fn tolerates_at_best(&self) -> u32 {
+    pub(crate) fn tolerates_at_best(&self) -> u32 {
         Quorums { incomplete: &BTreeSet::new(), ..self.quorums(&|_| true) }.tolerates().unwrap_or(0)
     }
 
     /// Returns the members that accept writes, but have an incomplete replica.
-    pub fn catching_up(&self) -> Vec<MemberNo> {
+    pub(crate) fn catching_up(&self) -> Vec<MemberNo> {
         let nodes: BTreeSet<NodeId> = self.incomplete_replicas.iter().map(|(_, node)| *node).gather();
         let able = nodes.into_iter().filter(|node| self.can_write(*node));
         able.filter_map(|node| Some(self.map().node(node)?.number)).collect()
     }
 
-    pub fn start(&mut self, node: NodeId) {
+    pub(crate) fn start(&mut self, node: NodeId) {
         self.up.insert(node);
         if !self.stuck.contains(&node) {
             self.unwritable.remove(&node);
@@ -159,12 +163,12 @@ impl Ring {
     }
 
     /// Applies a command, and returns whether the meta group accepts it.
-    pub fn submit(&mut self, command: &MetaCommand) -> bool {
+    pub(crate) fn submit(&mut self, command: &MetaCommand) -> bool {
         !matches!(self.meta.apply(command), MetaReply::Refused(_))
     }
 
     /// Completes the splits that have begun. Each half of a tablet gets half of its data.
-    pub fn complete_splits(&mut self) {
+    pub(crate) fn complete_splits(&mut self) {
         for split in self.meta.splits().to_vec() {
             self.submit(&MetaCommand::TabletSplit { child: split.child });
             let bytes = self.tablet_bytes.get(&split.tablet).copied().unwrap_or(0) / 2;
@@ -174,7 +178,7 @@ impl Ring {
 
     /// Completes the running or pending merge. Returns the bytes that each server receives, or `None` if
     /// there is no such merge.
-    pub fn complete_merge(&mut self) -> Option<BTreeMap<NodeId, u64>> {
+    pub(crate) fn complete_merge(&mut self) -> Option<BTreeMap<NodeId, u64>> {
         self.complete_splits();
         let operation = self.meta.operation().map(|running| running.id);
         if self.meta.merge().is_none() {
@@ -197,7 +201,7 @@ impl Ring {
     }
 
     /// Spreads new data evenly over the slots. Returns the bytes that each server receives.
-    pub fn store(&mut self, bytes: u64) -> BTreeMap<NodeId, u64> {
+    pub(crate) fn store(&mut self, bytes: u64) -> BTreeMap<NodeId, u64> {
         let mut received = BTreeMap::<NodeId, u64>::new();
         for place in self.map().tablets.clone() {
             let slots = u128::from(place.last_slot.0 - place.first_slot.0) + 1;
@@ -209,19 +213,19 @@ impl Ring {
     }
 
     /// Returns the disk space of a server's replicas.
-    pub fn stored_bytes(&self, node: NodeId) -> u64 {
+    pub(crate) fn stored_bytes(&self, node: NodeId) -> u64 {
         let held = self.map().tablets.iter().filter(|place| place.voters.contains(&node));
         held.filter_map(|place| self.tablet_bytes.get(&place.tablet)).sum()
     }
 
     /// Returns the disk space of one copy of all data.
-    pub fn data_bytes(&self) -> u64 {
+    pub(crate) fn data_bytes(&self) -> u64 {
         self.tablet_bytes.values().sum()
     }
 
     /// Chooses the voters as the meta group's leader does. A server that is down stays a voter, but does not
     /// become one.
-    pub fn choose_meta_voters(&mut self) {
+    pub(crate) fn choose_meta_voters(&mut self) {
         if spare_voters(&self.meta_voters, |node| self.up.contains(&node)).is_none() {
             return;
         }

@@ -53,7 +53,7 @@ pub(super) enum Effect<'a> {
 }
 
 impl<'a> Effect<'a> {
-    pub fn from_action(action: &'a Action) -> Effect<'a> {
+    pub(crate) fn from_action(action: &'a Action) -> Effect<'a> {
         match action {
             Action::Host(action) => host_action_effect(action),
             Action::Cluster { action, .. } => cluster_action_effect(action),

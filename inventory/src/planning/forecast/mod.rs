@@ -72,14 +72,14 @@ pub(super) struct Inputs {
 
 impl Draft {
     /// Creates a draft without steps for the inventory's current generation.
-    pub fn new(inventory: &Inventory, operation: &Operation, danger: Danger) -> Draft {
+    pub(crate) fn new(inventory: &Inventory, operation: &Operation, danger: Danger) -> Draft {
         let mut plan = Plan::empty(operation, danger, inventory.generation);
         plan.content = Some(InventoryDigest::of(inventory));
         Draft { plan, accepted: AcceptedRisks::default(), inputs: Inputs::default() }
     }
 
     /// Adds the steps of another draft after all own steps, with its danger, impact and flags.
-    pub fn append(&mut self, Draft { plan: stage, accepted, inputs }: Draft) {
+    pub(crate) fn append(&mut self, Draft { plan: stage, accepted, inputs }: Draft) {
         let phases = self.phases();
         for mut step in stage.steps {
             (step.number, step.phase) = (self.steps.len() as u32 + 1, step.phase + phases);
@@ -97,14 +97,14 @@ impl Draft {
     }
 
     /// Returns the plan with everything that it makes worse, or the reasons to refuse it.
-    pub fn check(self, inventory: &Inventory, observed: &ObservedState) -> Result<Plan, PlanRefusals> {
+    pub(crate) fn check(self, inventory: &Inventory, observed: &ObservedState) -> Result<Plan, PlanRefusals> {
         let (plan, refusals) = self.apply_rules(inventory, observed, &Rule::ALL);
         PlanRefusals::unless_empty(refusals).map(|()| plan)
     }
 
     /// Like [`Draft::check`], for a draft that gives quotas only to the twins of their namespaces. Servers
     /// report no size for a twin, so the quota check would assume that it holds all other data.
-    pub fn check_without_quotas(
+    pub(crate) fn check_without_quotas(
         self,
         inventory: &Inventory,
         observed: &ObservedState,
@@ -116,7 +116,7 @@ impl Draft {
 
     /// Checks the draft of a planner that cannot refuse. A refusal becomes an impact line that needs the
     /// confirmation word.
-    pub fn check_or_confirm(self, inventory: &Inventory, observed: &ObservedState) -> Plan {
+    pub(crate) fn check_or_confirm(self, inventory: &Inventory, observed: &ObservedState) -> Plan {
         let (mut plan, refusals) = self.apply_rules(inventory, observed, &Rule::ALL);
         for refusal in refusals {
             require_confirmation(&mut plan, "risk");

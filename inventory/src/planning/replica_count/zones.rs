@@ -27,7 +27,7 @@ use crate::words::error_ids;
 impl ReplicaChange<'_> {
     /// Plans the change of zones and the change of the number of replicas, each with its own merge. Returns
     /// `None` if the ring needs neither.
-    pub fn plan_with_zones(
+    pub(crate) fn plan_with_zones(
         &self,
         inventory: &Inventory,
         observed: &ObservedState,

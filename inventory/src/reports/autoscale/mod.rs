@@ -14,7 +14,7 @@ mod tests;
 mod usage;
 
 use dkc_base::ids::MemberNo;
-pub use rules::{BadRules, PERCENT_MAX, Rules};
+pub use rules::{BadRules, Rules};
 pub use usage::{ServerUsage, UsageSample, look};
 
 use crate::edit::counted;

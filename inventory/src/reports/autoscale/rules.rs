@@ -3,10 +3,10 @@
 use dkc_cluster::config::SERVICEOUT_AFTER_MIN_MS;
 
 /// The largest valid percentage threshold.
-pub const PERCENT_MAX: u32 = 100;
+pub(crate) const PERCENT_MAX: u32 = 100;
 /// A cluster shrinks only if its disk use and load would then be below this percentage of their thresholds.
 /// Without this margin it would grow again at once.
-pub const LOW_PERCENT_OF_HIGH: u64 = 60;
+pub(crate) const LOW_PERCENT_OF_HIGH: u64 = 60;
 
 /// The limits, thresholds and delays that decide when a cluster changes size.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -83,7 +83,7 @@ pub fn check(
 
 /// Like [`check`], but leaves out the nodes of clusters that are not selected. The isolation check still sees
 /// them, because they may be able to read the files of a selected cluster.
-pub fn check_selected_clusters(
+pub(crate) fn check_selected_clusters(
     inventory: &Inventory,
     observed: &ObservedState,
     hosts: &BTreeSet<HostAddress>,

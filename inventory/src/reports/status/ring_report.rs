@@ -111,7 +111,7 @@ impl RingReport {
     }
 
     /// Returns the seconds since any server last heard from a member, if that member is down.
-    pub fn silent_s_of(&self, number: MemberNo) -> Option<u64> {
+    pub(crate) fn silent_s_of(&self, number: MemberNo) -> Option<u64> {
         self.silent_s.iter().find(|(other, _)| *other == number).map(|(_, silent_s)| *silent_s)
     }
 

@@ -49,8 +49,9 @@ pub use problem::{HealthProblem, Problem, Severity};
 pub use screen::screen;
 pub(crate) use slave::link_problem;
 pub(crate) use unreachable::silent_advice;
+pub(crate) use without_kinds::troubles_of_slaves;
 pub use without_kinds::{layout_notices, unlinked_notices};
-pub use without_kinds::{troubles_of, troubles_of_backup_node, troubles_of_slaves};
+pub use without_kinds::{troubles_of, troubles_of_backup_node};
 
 use crate::deployment::divergence;
 use crate::facts::observed::ObservedState;

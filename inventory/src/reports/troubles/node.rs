@@ -28,11 +28,11 @@ pub(super) struct NodeProblem {
 }
 
 impl NodeProblem {
-    pub fn new(kind: Kind, text: impl Into<String>, advice: impl Into<String>) -> NodeProblem {
+    pub(crate) fn new(kind: Kind, text: impl Into<String>, advice: impl Into<String>) -> NodeProblem {
         NodeProblem { kind, message: text.into(), since_s: None, advice: Some(advice.into()) }
     }
 
-    pub fn into_problem(self, subject: impl Into<String>, severity: Severity) -> Problem {
+    pub(crate) fn into_problem(self, subject: impl Into<String>, severity: Severity) -> Problem {
         let problem = Problem::new(self.kind, severity, subject, self.message);
         Problem { advice: self.advice, ..problem.since(self.since_s) }
     }

@@ -24,7 +24,7 @@ pub fn troubles_of(
 }
 
 /// Returns the problems of each of these slaves, worst first. A slave whose host was not queried has none.
-pub fn troubles_of_slaves(
+pub(crate) fn troubles_of_slaves(
     inventory: &Inventory,
     observed: &ObservedState,
     ids: &[SlaveId],

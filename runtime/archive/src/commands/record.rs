@@ -7,7 +7,7 @@ use dkc_kv::operation::stream::StreamPart;
 const ELEMENTS_MAX: usize = 1000;
 
 /// Returns the RESP commands that recreate the record's key.
-pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
+pub(crate) fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
     let key = record.key.to_bytes()?;
     let expires_at = record.expires_at_ms.map(|at| at.to_string());
     let all = |blobs: &[Blob]| blobs.iter().map(Blob::to_bytes).collect::<Result<Vec<_>, _>>();

@@ -6,13 +6,13 @@ use dkc_kv::model::ValuePart;
 use dkc_kv::operation::Content;
 
 /// Returns the edit that stores a record, or `None` if the record is malformed.
-pub fn edit_of(record: &ExportedRecord) -> Option<Edit> {
+pub(crate) fn edit_of(record: &ExportedRecord) -> Option<Edit> {
     let ExportedRecord { flags, expires_at_ms, recache, continues, .. } = *record;
     Some(record.content.decode().ok()?.into_edit(Attributes { flags, expires_at_ms, recache }, !continues))
 }
 
 /// Returns the records of edits that create a value from nothing. Other edits are ignored.
-pub fn records_of(key: &[u8], edits: Vec<Edit>) -> Vec<ExportedRecord> {
+pub(crate) fn records_of(key: &[u8], edits: Vec<Edit>) -> Vec<ExportedRecord> {
     let mut parts: Vec<(ValuePart, Attributes, bool)> = Vec::new();
     for edit in edits {
         match edit {

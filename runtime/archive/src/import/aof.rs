@@ -19,9 +19,9 @@ const ARGUMENT_MAX_BYTES: u64 = 1024 * 1024 * 1024;
 const END_MARKER_BYTES: usize = 40;
 
 /// The name of a command, and its arguments.
-pub type Command = Vec<Bytes>;
+pub(crate) type Command = Vec<Bytes>;
 
-pub struct Commands<R> {
+pub(crate) struct Commands<R> {
     from: R,
     /// The offset of the next unread byte.
     at: u64,
@@ -32,12 +32,12 @@ pub struct Commands<R> {
 
 impl<R: BufRead> Commands<R> {
     /// `at` is the offset of the first command in the file.
-    pub fn new(from: R, at: u64) -> Commands<R> {
+    pub(crate) fn new(from: R, at: u64) -> Commands<R> {
         Commands { from, at, complete_at: at, ready: VecDeque::new() }
     }
 
     /// Returns the next command, or `None` at the end of the file.
-    pub fn next(&mut self) -> Result<Option<Command>, String> {
+    pub(crate) fn next(&mut self) -> Result<Option<Command>, String> {
         let mut transaction: Option<VecDeque<Command>> = None;
         while self.ready.is_empty() {
             let Some(command) = self.command(transaction.is_some())? else { return Ok(None) };
@@ -59,22 +59,22 @@ impl<R: BufRead> Commands<R> {
     }
 
     /// Returns the offset just after the last command or transaction from which a command was returned.
-    pub fn position(&self) -> u64 {
+    pub(crate) fn position(&self) -> u64 {
         self.complete_at
     }
 
     /// Returns whether the next command belongs to the same transaction as the last one.
-    pub fn is_in_transaction(&self) -> bool {
+    pub(crate) fn is_in_transaction(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    pub fn input(&mut self) -> &mut R {
+    pub(crate) fn input(&mut self) -> &mut R {
         &mut self.from
     }
 
     /// Describes the unfinished command or transaction that ends the file, if any. Call this after the last
     /// command.
-    pub fn truncation(&self) -> Option<String> {
+    pub(crate) fn truncation(&self) -> Option<String> {
         let (at, bytes) = (self.complete_at, self.at - self.complete_at);
         (bytes > 0).then(|| format!("it is cut short: the last {bytes} bytes, from byte {at}, are an unfinished command or transaction"))
     }

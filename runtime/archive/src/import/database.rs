@@ -25,7 +25,7 @@ const PIECE_ELEMENTS: usize = 1000;
 /// Expiry times from this one on are not shifted, so that they cannot overflow.
 const SHIFT_LIMIT_MS: u64 = 1 << 62;
 
-pub struct Database {
+pub(crate) struct Database {
     tablet: Tablet,
     rows: BTreeMap<Vec<u8>, Bytes>,
     namespace: Namespace,
@@ -34,7 +34,7 @@ pub struct Database {
 }
 
 impl Database {
-    pub fn new(now_ms: u64, value_max_bytes: usize) -> Result<Database, String> {
+    pub(crate) fn new(now_ms: u64, value_max_bytes: usize) -> Result<Database, String> {
         let rows = BTreeMap::new();
         let tablet = Tablet::open(&rows, value_max_bytes, ALL_SLOTS).map_err(|error| error.to_string())?;
         let namespace = NAMESPACE.parse().map_err(|_| "invalid namespace")?;
@@ -42,7 +42,7 @@ impl Database {
     }
 
     /// Runs a write. On failure, returns the error message that a client would get.
-    pub fn run(&mut self, mut operation: Operation) -> Result<(), String> {
+    pub(crate) fn run(&mut self, mut operation: Operation) -> Result<(), String> {
         if let Act::String(
             StringAct::Set { expiry: Some(expiry), .. } | StringAct::GetAndExpire { expiry: Some(expiry) },
         )
@@ -95,7 +95,7 @@ impl Database {
     }
 
     /// Replaces a key.
-    pub fn store(&mut self, key: &Bytes, value: ValuePart, expiry: Expiry) -> Result<(), String> {
+    pub(crate) fn store(&mut self, key: &Bytes, value: ValuePart, expiry: Expiry) -> Result<(), String> {
         self.write(key, Act::Key(KeyAct::Delete { others: Vec::new() }))?;
         self.add(key, value)?;
         if expiry == Expiry::Never {
@@ -108,7 +108,7 @@ impl Database {
         part.into_writes(WRITE_BYTES).into_iter().flatten().try_for_each(|act| self.write(key, act))
     }
 
-    pub fn set_fields_keeping_expiry(
+    pub(crate) fn set_fields_keeping_expiry(
         &mut self,
         key: &Bytes,
         pairs: Vec<(Bytes, Bytes)>,
@@ -127,12 +127,12 @@ impl Database {
         value_of(self.reply(&Read::Operations(Box::new(operations)))?)
     }
 
-    pub fn contains(&self, key: &Bytes) -> bool {
+    pub(crate) fn contains(&self, key: &Bytes) -> bool {
         self.read(key, Act::Key(KeyAct::Exists { others: Vec::new() })) == Ok(Value::Integer(1))
     }
 
     /// Returns the page of keys after a cursor, and the next cursor. The first cursor is empty.
-    pub fn keys(&self, after: Bytes) -> Result<(Vec<Bytes>, Option<Bytes>), String> {
+    pub(crate) fn keys(&self, after: Bytes) -> Result<(Vec<Bytes>, Option<Bytes>), String> {
         match self.reply(&Read::Scan {
             namespace: self.namespace.clone(),
             after,
@@ -144,7 +144,7 @@ impl Database {
     }
 
     /// Reads the value and all expiry times of an existing key. `database` is only copied into the result.
-    pub fn load(&self, database: u64, key: &Bytes) -> Result<SavedKey, String> {
+    pub(crate) fn load(&self, database: u64, key: &Bytes) -> Result<SavedKey, String> {
         let get = Read::Get { key: Key { namespace: self.namespace.clone(), bytes: key.clone() } };
         let content = match self.reply(&get)? {
             Reply::Record(record) => Content::String(record.value),

@@ -30,7 +30,7 @@ const UNSUPPORTED_FORMATS: &[(usize, &[u8], &str)] = &[
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
+pub(crate) enum Format {
     Json,
     /// An RDB file. Commands may follow it.
     Snapshot(Purpose),
@@ -38,7 +38,7 @@ pub enum Format {
     Commands,
 }
 
-pub struct Input {
+pub(crate) struct Input {
     /// The path, for messages.
     pub name: String,
     pub format: Format,
@@ -48,7 +48,7 @@ pub struct Input {
 }
 
 impl Input {
-    pub fn open(path: &Path) -> Result<Input, ImportError> {
+    pub(crate) fn open(path: &Path) -> Result<Input, ImportError> {
         if path == Path::new("-") {
             return Input::new("standard input".into(), Box::new(io::stdin()), None);
         }
@@ -62,18 +62,22 @@ impl Input {
         Input::new(name, from, Some((file, metadata.len())))
     }
 
-    pub fn new(name: String, from: Box<dyn Read>, file: Option<(File, u64)>) -> Result<Input, ImportError> {
+    pub(crate) fn new(
+        name: String,
+        from: Box<dyn Read>,
+        file: Option<(File, u64)>,
+    ) -> Result<Input, ImportError> {
         let (head, from) = decompress(from).and_then(peek_head).map_err(|error| read_error(&name, &error))?;
         let format = format_of(&head).map_err(|reason| invalid(&name, reason))?;
         Ok(Input { name, format, file, unread: Some(Box::new(BufReader::new(from))) })
     }
 
-    pub fn is_file(&self) -> bool {
+    pub(crate) fn is_file(&self) -> bool {
         self.file.is_some()
     }
 
     /// Starts a pass over the decompressed bytes. The previous pass must have ended.
-    pub fn read(&mut self) -> Result<Box<dyn BufRead>, ImportError> {
+    pub(crate) fn read(&mut self) -> Result<Box<dyn BufRead>, ImportError> {
         match (self.unread.take(), &self.file) {
             (Some(unread), _) => Ok(unread),
             (None, Some((file, length))) => match read_from_start(file, *length).and_then(decompress) {
@@ -131,7 +135,7 @@ fn format_of(mut head: &[u8]) -> Result<Format, String> {
 }
 
 /// Describes the cause of a failed read, which may come from a decompressor.
-pub fn read_failure(error: &io::Error) -> String {
+pub(crate) fn read_failure(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::UnexpectedEof { "it is cut short".into() } else { error.to_string() }
 }
 
@@ -140,10 +144,10 @@ fn read_error(name: &str, error: &io::Error) -> ImportError {
     if error.raw_os_error().is_some() { cannot_read(name, error) } else { invalid(name, read_failure(error)) }
 }
 
-pub fn invalid(name: &str, why: String) -> ImportError {
+pub(crate) fn invalid(name: &str, why: String) -> ImportError {
     ImportError::Invalid { name: name.into(), why }
 }
 
-pub fn cannot_read(name: &str, error: &io::Error) -> ImportError {
+pub(crate) fn cannot_read(name: &str, error: &io::Error) -> ImportError {
     ImportError::Unreadable { name: name.into(), why: error.to_string() }
 }

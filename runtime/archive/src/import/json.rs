@@ -25,7 +25,7 @@ enum Position {
     InsideArray,
 }
 
-pub struct JsonRecords<'r> {
+pub(crate) struct JsonRecords<'r> {
     from: &'r mut dyn BufRead,
     /// The line of the next unread byte.
     line: u64,
@@ -38,7 +38,7 @@ pub struct JsonRecords<'r> {
 }
 
 impl<'r> JsonRecords<'r> {
-    pub fn new(from: &'r mut dyn BufRead) -> JsonRecords<'r> {
+    pub(crate) fn new(from: &'r mut dyn BufRead) -> JsonRecords<'r> {
         JsonRecords {
             from,
             line: 1,
@@ -50,13 +50,13 @@ impl<'r> JsonRecords<'r> {
     }
 
     /// Returns the namespace in the header, if the file begins with one.
-    pub fn namespace(&mut self) -> Result<Option<Namespace>, String> {
+    pub(crate) fn namespace(&mut self) -> Result<Option<Namespace>, String> {
         self.peeked = self.object()?;
         let header = self.peeked.as_ref().and_then(|(_, fields)| fields.get("dkc_export"));
         Ok(header.and_then(|header| header["namespace"].as_str()?.parse().ok()))
     }
 
-    pub fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         self.ignored
             .iter()
             .map(|(field, line)| format!("line {line}: the field \"{field}\" is ignored"))
@@ -64,7 +64,7 @@ impl<'r> JsonRecords<'r> {
     }
 
     /// Returns the next record with its line number, or `None` at the end of a complete file.
-    pub fn next(&mut self) -> Result<Option<(u64, ExportedRecord)>, String> {
+    pub(crate) fn next(&mut self) -> Result<Option<(u64, ExportedRecord)>, String> {
         if self.peeked.is_none()
             && self.skip_to_object()?
             && let Some(record) = self.plain_record()

@@ -14,11 +14,11 @@ const EXPIRY_MIN_MS: u64 = 100_000_000_000;
 const SHOWN_MAX_CHARS: usize = 40;
 const TYPES: &str = "one of string, list, set, hash, sorted_set, stream and expiring_hash";
 
-pub type Fields = BTreeMap<String, Value>;
+pub(crate) type Fields = BTreeMap<String, Value>;
 
 /// Builds a record by removing its fields from `fields`. The ignored fields remain there. Returns `None` for
 /// a continuation record without elements.
-pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String> {
+pub(crate) fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String> {
     let mut required =
         |name: &str| fields.remove(name).ok_or_else(|| format!("the field \"{name}\" is missing"));
     let key = parse_blob(&required("key")?, "key")?;
@@ -63,7 +63,7 @@ pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String
 }
 
 /// Returns whether a string record passes the checks of [`take_record`].
-pub fn is_valid_string(record: &ExportedRecord) -> bool {
+pub(crate) fn is_valid_string(record: &ExportedRecord) -> bool {
     let is_valid = |blob: &Blob| matches!(blob, Blob::Text(_)) || blob.to_bytes().is_ok();
     matches!(&record.content, ExportedContent::String(value) if is_valid(value))
         && is_valid(&record.key)
@@ -84,7 +84,7 @@ fn type_error(field: &str, expected: &str, found: &Value) -> String {
 }
 
 /// Reads `12`, `12.0` and `1.2e1`.
-pub fn integer(value: &Value, field: &str) -> Result<u64, String> {
+pub(crate) fn integer(value: &Value, field: &str) -> Result<u64, String> {
     /// A floating-point number represents every integer up to this value exactly.
     const EXACT_MAX: f64 = (1_u64 << 53) as f64;
     let text = value.as_str().unwrap_or_default().trim();

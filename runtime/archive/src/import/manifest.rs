@@ -25,7 +25,7 @@ fn plain_name(path: &Path) -> String {
 }
 
 /// Returns whether the path is named like a base file or an incremental file.
-pub fn is_part(path: &Path) -> bool {
+pub(crate) fn is_part(path: &Path) -> bool {
     let name = plain_name(path);
     [".base.rdb", ".base.aof", ".incr.aof"].iter().any(|suffix| name.ends_with(suffix))
 }
@@ -48,7 +48,7 @@ fn directory_of(path: &Path) -> &Path {
 
 /// Finds the manifest for `path`, which may be the manifest itself, its directory, or a file that it lists.
 /// Returns `None` for a standalone file.
-pub fn find(path: &Path) -> Result<Option<PathBuf>, ImportError> {
+pub(crate) fn find(path: &Path) -> Result<Option<PathBuf>, ImportError> {
     let name = path.display().to_string();
     if path.is_dir() {
         fs::read_dir(path).map_err(|error| cannot_read(&name, &error))?;
@@ -71,7 +71,7 @@ pub fn find(path: &Path) -> Result<Option<PathBuf>, ImportError> {
 }
 
 /// Opens the base file and the incremental files, in the order in which Redis loads them.
-pub fn open(manifest: &Path) -> Result<Vec<Input>, ImportError> {
+pub(crate) fn open(manifest: &Path) -> Result<Vec<Input>, ImportError> {
     let open = |name: &String| {
         let paths = SUFFIXES.map(|suffix| directory_of(manifest).join(format!("{name}{suffix}")));
         match paths.iter().find(|path| path.is_file()) {

@@ -28,7 +28,7 @@ use super::step::{self, Step};
 use crate::libraries::Libraries;
 
 /// A key with its content, or a lost key: its database, its name and the reason.
-pub type ReplayedKey = Result<SavedKey, (u64, Bytes, String)>;
+pub(crate) type ReplayedKey = Result<SavedKey, (u64, Bytes, String)>;
 
 /// The keys that are held in memory, in any database.
 enum HeldKeys {
@@ -62,7 +62,7 @@ struct Keyspace {
     origin: Option<u64>,
 }
 
-pub struct Replay {
+pub(crate) struct Replay {
     limits: ImportLimits,
     held: HeldKeys,
     keyspaces: BTreeMap<u64, Keyspace>,
@@ -85,7 +85,7 @@ enum Event {
 }
 
 impl Replay {
-    pub fn run(inputs: &mut [Input], limits: ImportLimits) -> Result<Replay, ImportError> {
+    pub(crate) fn run(inputs: &mut [Input], limits: ImportLimits) -> Result<Replay, ImportError> {
         let mut held = HeldKeys::All;
         if inputs.iter().all(Input::is_file) && matches!(inputs[0].format, Format::Snapshot(_)) {
             held = HeldKeys::Named(RandomState::new(), HashSet::new());
@@ -114,13 +114,13 @@ impl Replay {
     }
 
     /// Returns whether the snapshot may have keys that [`Replay::keys`] does not return.
-    pub fn needs_snapshot(&self) -> bool {
+    pub(crate) fn needs_snapshot(&self) -> bool {
         !matches!(self.held, HeldKeys::All)
     }
 
     /// Returns the database in which a key of the snapshot ends up, or `None` if the key was flushed or is
     /// held in memory.
-    pub fn destination(&self, saved: &SavedKey) -> Option<u64> {
+    pub(crate) fn destination(&self, saved: &SavedKey) -> Option<u64> {
         if self.is_snapshot_flushed || self.held.contains(&saved.key) {
             return None;
         }
@@ -131,7 +131,7 @@ impl Replay {
     }
 
     /// Returns the keys that are held in memory, including the lost ones.
-    pub fn keys(&self) -> impl Iterator<Item = ReplayedKey> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = ReplayedKey> {
         self.keyspaces.iter().flat_map(|(&number, Keyspace { database, lost, .. })| {
             let mut cursor = Some(Bytes::new());
             let pages = std::iter::from_fn(move || {
@@ -303,7 +303,7 @@ impl Keyspace {
 }
 
 /// Returns the keys that a write may change.
-pub fn targets(operation: &Operation) -> Vec<Bytes> {
+pub(crate) fn targets(operation: &Operation) -> Vec<Bytes> {
     match &operation.act {
         Act::String(StringAct::BitOperation { .. })
         | Act::Set(SetAct::CombineInto { .. })

@@ -17,7 +17,7 @@ const PIECE_BYTES: usize = 1024 * 1024;
 /// per key.
 const SKIP_REPORT_MAX: usize = 100;
 
-pub const UNSUPPORTED_TYPE: &str = "of a module's type or of the array type";
+pub(crate) const UNSUPPORTED_TYPE: &str = "of a module's type or of the array type";
 
 /// The settings that decide which keys are imported.
 #[derive(Debug, Clone, Copy)]
@@ -71,7 +71,7 @@ impl ImportLimits {
     }
 }
 
-pub struct Converter {
+pub(crate) struct Converter {
     limits: ImportLimits,
     /// For each reason, the number of skipped keys and the names of the first ones.
     left_out: BTreeMap<String, (u64, Vec<String>)>,
@@ -81,12 +81,12 @@ pub struct Converter {
 }
 
 impl Converter {
-    pub fn new(limits: ImportLimits) -> Converter {
+    pub(crate) fn new(limits: ImportLimits) -> Converter {
         Converter { limits, left_out: BTreeMap::new(), other_databases: BTreeSet::new() }
     }
 
     /// Returns the records of a key, or none if the key is left out.
-    pub fn records(&mut self, saved: SavedKey) -> Vec<ExportedRecord> {
+    pub(crate) fn records(&mut self, saved: SavedKey) -> Vec<ExportedRecord> {
         let (database, key) = (saved.database, saved.key.clone());
         if !self.is_wanted(database, &key) {
             return Vec::new();
@@ -98,7 +98,7 @@ impl Converter {
     }
 
     /// Reports a key as left out because its value is unknown.
-    pub fn lose(&mut self, database: u64, key: &[u8], reason: String) {
+    pub(crate) fn lose(&mut self, database: u64, key: &[u8], reason: String) {
         if self.is_wanted(database, key) {
             self.note(key, reason);
         }
@@ -112,7 +112,7 @@ impl Converter {
         database == self.limits.database.unwrap_or(0)
     }
 
-    pub fn note(&mut self, key: &[u8], reason: String) {
+    pub(crate) fn note(&mut self, key: &[u8], reason: String) {
         let has_room = self.left_out.len() < SKIP_REPORT_MAX || self.left_out.contains_key(&reason);
         let reason = if has_room { reason } else { "for other reasons".into() };
         let (count, named) = self.left_out.entry(reason).or_default();
@@ -121,7 +121,7 @@ impl Converter {
     }
 
     /// Describes the keys that were left out, with one line for each reason.
-    pub fn left_out(&self) -> Vec<String> {
+    pub(crate) fn left_out(&self) -> Vec<String> {
         let line = |(reason, (count, named)): (&String, &(u64, Vec<String>))| {
             format!(
                 "{count} {reason}: {}{}",

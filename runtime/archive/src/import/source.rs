@@ -168,7 +168,7 @@ impl Source<'_> {
     }
 
     /// Returns the next record, or `None` at the end of a valid file.
-    pub fn next_record(&mut self) -> Result<Option<ExportedRecord>, ImportError> {
+    pub(crate) fn next_record(&mut self) -> Result<Option<ExportedRecord>, ImportError> {
         let Files { inputs, limits, .. } = self.files;
         let name = &inputs[0].name;
         let record = match &mut self.json {

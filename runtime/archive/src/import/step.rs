@@ -14,7 +14,7 @@ const NAME_MAX_BYTES: usize = 32;
 /// The options that take an expiry time as their argument.
 const EXPIRY_OPTIONS: [&str; 4] = ["ex", "px", "exat", "pxat"];
 
-pub enum Step {
+pub(crate) enum Step {
     Select(u64),
     Swap(u64, u64),
     FlushDatabase,
@@ -48,7 +48,7 @@ pub enum Step {
 
 impl Step {
     /// Returns the keys that the step reads or writes by name.
-    pub fn keys(&self) -> Vec<&Bytes> {
+    pub(crate) fn keys(&self) -> Vec<&Bytes> {
         match self {
             Step::Run(operation) => operation.keys().collect(),
             Step::Transfer { key, to, .. } => vec![key, to],
@@ -67,14 +67,14 @@ impl Step {
 }
 
 /// Returns the command's name in upper case.
-pub fn name_of(command: &[Bytes]) -> String {
+pub(crate) fn name_of(command: &[Bytes]) -> String {
     let name = command.first().map_or(&[][..], |name| &name[..name.len().min(NAME_MAX_BYTES)]);
     String::from_utf8_lossy(name).to_ascii_uppercase()
 }
 
 /// Returns the steps that replay a command. Fails for a command that cannot be replayed and may affect keys
 /// that it does not name, such as `EVAL`.
-pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
+pub(crate) fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
     let name = name_of(command);
     let arguments = command.get(1..).unwrap_or_default();
     let database =
@@ -160,7 +160,7 @@ const _: fn(&CompoundAct) = |act| {
     }
 };
 
-pub fn delete(key: &Bytes) -> Operation {
+pub(crate) fn delete(key: &Bytes) -> Operation {
     Operation { key: key.clone(), act: Act::Key(KeyAct::Delete { others: Vec::new() }) }
 }
 

@@ -29,7 +29,7 @@ const NAMED_KEYS_PER_STEP: usize = 100;
 const CLUSTER_DIGESTS_MAX: usize = 14_000_000;
 
 /// A key that the two sides do not agree on.
-pub enum Finding {
+pub(crate) enum Finding {
     /// The source has another value.
     Differs(Box<FetchedKey>),
     /// The key needs a new copy, although no replay has failed. Either the cluster's value is too large to be
@@ -38,9 +38,9 @@ pub enum Finding {
 }
 
 /// The recipient of the findings.
-pub type Findings<'f, 'm> = &'f mut dyn FnMut(&mut Target<'m>, Finding) -> Result<(), MigrateError>;
+pub(crate) type Findings<'f, 'm> = &'f mut dyn FnMut(&mut Target<'m>, Finding) -> Result<(), MigrateError>;
 
-pub struct Comparison {
+pub(crate) struct Comparison {
     /// The databases whose keys in the cluster are still to be compared, last one first.
     databases: Vec<u64>,
     cursor: Option<String>,
@@ -56,7 +56,7 @@ pub struct Comparison {
 
 impl Comparison {
     /// Starts to compare these keys, or all keys for `None`.
-    pub fn new(
+    pub(crate) fn new(
         migration: &Migration<'_>,
         keys: Option<HashSet<SourceKey>>,
         needs_moments: bool,
@@ -75,7 +75,7 @@ impl Comparison {
     }
 
     /// Compares the next keys. Returns false if there were none left.
-    pub fn step<'m>(
+    pub(crate) fn step<'m>(
         &mut self,
         migration: &mut Migration<'m>,
         found: Findings<'_, 'm>,

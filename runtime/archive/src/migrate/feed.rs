@@ -27,7 +27,7 @@ const END_MARKER_BYTES: usize = 40;
 
 /// The primary's answer to `PSYNC`.
 #[derive(Debug, PartialEq, Eq)]
-pub enum SyncKind {
+pub(crate) enum SyncKind {
     /// A snapshot follows.
     Full,
     /// The stream continues at the requested position.
@@ -36,7 +36,7 @@ pub enum SyncKind {
     Refused(String),
 }
 
-pub struct Feed {
+pub(crate) struct Feed {
     address: NodeAddress,
     spool: Arc<Spool>,
     commands: Commands<BufReader<SpoolReader>>,
@@ -50,7 +50,7 @@ pub struct Feed {
 
 impl Feed {
     /// Asks for the stream after `position`, or for a snapshot. [`Feed::sync_kind`] reads the answer.
-    pub fn request(
+    pub(crate) fn request(
         address: &NodeAddress,
         options: &Settings<'_>,
         position: Option<&Position>,
@@ -99,7 +99,7 @@ impl Feed {
     }
 
     /// Waits at most `time` for input, and returns whether there is some.
-    pub fn wait(&mut self, time: Duration) -> bool {
+    pub(crate) fn wait(&mut self, time: Duration) -> bool {
         self.commands.is_in_transaction()
             || !self.commands.input().buffer().is_empty()
             || self.spool.wait(time)
@@ -119,7 +119,7 @@ impl Feed {
         Ok(spoken(line.trim_ascii()))
     }
 
-    pub fn sync_kind(&mut self, shell: &dyn Shell) -> Result<SyncKind, MigrateError> {
+    pub(crate) fn sync_kind(&mut self, shell: &dyn Shell) -> Result<SyncKind, MigrateError> {
         let line = self.line(shell)?;
         let kind = match line.split(' ').collect::<Vec<_>>()[..] {
             ["+FULLRESYNC", id, offset] => {
@@ -144,7 +144,7 @@ impl Feed {
     }
 
     /// Reads the snapshot that follows [`SyncKind::Full`], and passes each key to `visit`.
-    pub fn read_snapshot(
+    pub(crate) fn read_snapshot(
         &mut self,
         shell: &dyn Shell,
         visit: &mut dyn FnMut(SavedKey) -> Result<(), MigrateError>,
@@ -170,23 +170,23 @@ impl Feed {
     }
 
     /// Returns the next command if it has begun to arrive.
-    pub fn next_command(&mut self) -> Result<Option<Command>, MigrateError> {
+    pub(crate) fn next_command(&mut self) -> Result<Option<Command>, MigrateError> {
         if !self.wait(Duration::ZERO) {
             return Ok(None);
         }
         self.commands.next().map_err(|reason| self.read_error(reason))
     }
 
-    pub fn is_in_transaction(&self) -> bool {
+    pub(crate) fn is_in_transaction(&self) -> bool {
         self.commands.is_in_transaction()
     }
 
     /// Returns the offset at the end of the last command that was returned, or of its transaction.
-    pub fn offset(&self) -> u64 {
+    pub(crate) fn offset(&self) -> u64 {
         self.start.offset + self.commands.position()
     }
 
-    pub fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         Position {
             replication_id: self.start.replication_id.clone(),
             offset: self.offset(),

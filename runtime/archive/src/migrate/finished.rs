@@ -14,7 +14,7 @@ use super::history::History;
 use super::interface::Options;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct FinishedMigration {
+pub(crate) struct FinishedMigration {
     /// The source's URL, without its password.
     url: String,
     sentinel: Option<String>,
@@ -31,19 +31,23 @@ fn path(options: &Options) -> PathBuf {
 }
 
 impl FinishedMigration {
-    pub fn save(options: &Options, keys: BTreeMap<u64, u64>, histories: Vec<History>) -> io::Result<()> {
+    pub(crate) fn save(
+        options: &Options,
+        keys: BTreeMap<u64, u64>,
+        histories: Vec<History>,
+    ) -> io::Result<()> {
         let (url, sentinel) = (options.url.to_string(), options.sentinel.clone());
         let first_database = options.url.database.unwrap_or(0);
         let record = FinishedMigration { url, sentinel, first_database, keys, histories };
         durable_file::replace(&path(options), &serde_json::to_vec(&record)?, crate::FILE_MODE)
     }
 
-    pub fn read(options: &Options) -> Option<FinishedMigration> {
+    pub(crate) fn read(options: &Options) -> Option<FinishedMigration> {
         serde_json::from_slice(&fs::read(path(options)).ok()?).ok()
     }
 
     /// Returns whether this migration had the source that `options` names and that has these shards now.
-    pub fn has_source(&self, options: &Options, now: &[History]) -> bool {
+    pub(crate) fn has_source(&self, options: &Options, now: &[History]) -> bool {
         let is_same_url = self.url == options.url.to_string() && self.sentinel == options.sentinel;
         let has_same_server =
             self.histories.iter().any(|old| now.iter().any(|new| new.address == old.address));
@@ -51,7 +55,7 @@ impl FinishedMigration {
     }
 
     /// Returns whether the source's present shards may lack writes that were copied.
-    pub fn is_history_lost(&self, now: &[History]) -> bool {
+    pub(crate) fn is_history_lost(&self, now: &[History]) -> bool {
         self.histories.iter().any(|history| history.is_lost(self.histories.len(), now))
     }
 }

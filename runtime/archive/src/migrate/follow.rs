@@ -48,7 +48,7 @@ struct Replay {
     bytes: usize,
 }
 
-pub struct Follower {
+pub(crate) struct Follower {
     pub feeds: Vec<Feed>,
     /// For each shard, an earlier attempt may have applied the commands up to this offset.
     uncertain_until: Vec<u64>,
@@ -70,7 +70,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    pub fn new(feeds: Vec<Feed>, uncertain_until: Vec<u64>) -> Follower {
+    pub(crate) fn new(feeds: Vec<Feed>, uncertain_until: Vec<u64>) -> Follower {
         Follower {
             feeds,
             uncertain_until,
@@ -88,43 +88,43 @@ impl Follower {
     }
 
     /// Returns the keys that have changed since the last call, or `None` if they are not known.
-    pub fn take_changed(&mut self) -> Option<HashSet<SourceKey>> {
+    pub(crate) fn take_changed(&mut self) -> Option<HashSet<SourceKey>> {
         self.changed.replace(HashSet::new())
     }
 
     /// Records that a key differed at this moment. It is copied unless a command explains the difference.
-    pub fn suspect(&mut self, key: SourceKey, moment: Moment) {
+    pub(crate) fn suspect(&mut self, key: SourceKey, moment: Moment) {
         if !self.stale.contains(&key) {
             self.suspects.insert(key, moment);
         }
     }
 
     /// Makes the next [`Follower::take_changed`] return `None`.
-    pub fn forget_changed(&mut self) {
+    pub(crate) fn forget_changed(&mut self) {
         self.changed = None;
     }
 
-    pub fn has_stale(&self) -> bool {
+    pub(crate) fn has_stale(&self) -> bool {
         !self.stale.is_empty()
     }
 
-    pub fn copy_again(&mut self, key: SourceKey) {
+    pub(crate) fn copy_again(&mut self, key: SourceKey) {
         self.stale.insert(key);
     }
 
     /// Returns whether every difference that was found has been explained or repaired.
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.suspects.is_empty() && self.stale.is_empty()
     }
 
     /// Waits a moment for commands.
-    pub fn wait(&mut self, time: Duration) {
+    pub(crate) fn wait(&mut self, time: Duration) {
         let each = time / self.feeds.len() as u32;
         self.feeds.iter_mut().any(|feed| feed.wait(each));
     }
 
     /// Applies one batch of commands from each shard. Returns whether that was all that had arrived.
-    pub fn step(&mut self, migration: &mut Migration<'_>) -> Result<bool, MigrateError> {
+    pub(crate) fn step(&mut self, migration: &mut Migration<'_>) -> Result<bool, MigrateError> {
         let mut is_drained = true;
         for shard in 0..self.feeds.len() {
             let (first, mut count) = (self.feeds[shard].offset(), 0);

@@ -4,7 +4,7 @@ use super::history::History;
 
 /// The state of a primary, or of a replica that is connected to its primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Health {
+pub(crate) struct Health {
     /// For a replica, the end of the stream that it has received.
     received: Option<u64>,
     /// The server has paused its writes, and waits for its replicas before it exits.
@@ -17,7 +17,7 @@ pub struct Health {
 
 impl Health {
     /// Fails for a replica whose data may be out of date. The error follows the server's address.
-    pub fn of_info(info: &str) -> Result<Health, String> {
+    pub(crate) fn of_info(info: &str) -> Result<Health, String> {
         let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         let is_replica = matches!(field("role"), Some("slave" | "replica"));
         if is_replica && field("master_link_status") != Some("up") {
@@ -49,7 +49,7 @@ impl Health {
     }
 
     /// Returns whether this is a replica that has received nothing since an earlier sample.
-    pub fn is_silent_since(&self, earlier: &Health) -> bool {
+    pub(crate) fn is_silent_since(&self, earlier: &Health) -> bool {
         self.received.is_some() && self.received == earlier.received
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The point that one shard has reached. A text is empty if it is unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct History {
+pub(crate) struct History {
     pub address: String,
     /// Identifies the server's process.
     pub run_id: String,
@@ -42,7 +42,7 @@ impl History {
 
     /// Returns whether none of the source's present shards has the writes up to this point. `earlier_shards`
     /// is the number of shards that the source had then.
-    pub fn is_lost(&self, earlier_shards: usize, now: &[History]) -> bool {
+    pub(crate) fn is_lost(&self, earlier_shards: usize, now: &[History]) -> bool {
         let has_left = now.iter().all(|shard| shard.address != self.address);
         // A shard that was removed has given its keys to others. Without ids, a failover cannot be judged.
         let is_explained = has_left && (now.len() < earlier_shards || self.replication_id.is_empty());

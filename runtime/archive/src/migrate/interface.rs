@@ -12,7 +12,7 @@ use super::address::SourceUrl;
 use crate::libraries::Libraries;
 
 /// A key of the source, with the number of its database.
-pub type SourceKey = (u64, Bytes);
+pub(crate) type SourceKey = (u64, Bytes);
 
 /// The settings of one migration. They contain passwords, so there is no `Debug`.
 pub struct Options {

@@ -14,10 +14,10 @@ use tokio::runtime::{Builder, Runtime};
 use super::interface::{MigrateError, Settings};
 
 /// The time for a connection with its TLS handshake, and for each answer of a Sentinel or another peer.
-pub const CONNECT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// A server that sends nothing for this long counts as gone. It is the default of Redis's `repl-timeout`.
-pub const SILENCE_MAX: Duration = Duration::from_secs(60);
-pub const READ_BYTES: usize = 64 * 1024;
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const READ_BYTES: usize = 64 * 1024;
 /// The places at which Linux distributions keep their CA certificates.
 const SYSTEM_CA_FILES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
@@ -38,7 +38,7 @@ fn block_with_timeout<T>(time: Duration, work: impl Future<Output = T>) -> Optio
     RUNTIME.block_on(async { tokio::time::timeout(time, work).await.ok() })
 }
 
-pub struct Link {
+pub(crate) struct Link {
     pub address: NodeAddress,
     /// The longest time for which the server may be silent.
     pub timeout: Duration,
@@ -50,7 +50,7 @@ pub struct Link {
 }
 
 /// Classifies an error reply.
-pub fn refusal(address: &NodeAddress, reason: &str) -> MigrateError {
+pub(crate) fn refusal(address: &NodeAddress, reason: &str) -> MigrateError {
     let text = format!("{address} answered: {reason}");
     match reason.split(' ').next().unwrap_or_default() {
         word if TEMPORARY_ERRORS.contains(&word) => MigrateError::Temporary(text),
@@ -64,7 +64,7 @@ pub fn refusal(address: &NodeAddress, reason: &str) -> MigrateError {
 
 impl Link {
     /// Connects without logging in.
-    pub fn connect(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
+    pub(crate) fn connect(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
         let tls =
             options.url.has_tls.then(|| client_tls(options)).transpose().map_err(MigrateError::Refused)?;
         let (silence, hint) = match (&tls, &options.client_certificate) {
@@ -89,7 +89,7 @@ impl Link {
     }
 
     /// Connects and logs in.
-    pub fn open(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
+    pub(crate) fn open(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
         let mut link = Link::connect(address, options)?;
         if let Some(password) = &options.url.password {
             link.log_in(options.url.user.as_deref(), password)?;
@@ -97,7 +97,7 @@ impl Link {
         Ok(link)
     }
 
-    pub fn log_in(&mut self, user: Option<&str>, password: &str) -> Result<(), MigrateError> {
+    pub(crate) fn log_in(&mut self, user: Option<&str>, password: &str) -> Result<(), MigrateError> {
         let outcome = block_with_timeout(
             self.timeout,
             redis_client::log_in(&mut self.stream, user, password.as_bytes()),
@@ -120,13 +120,13 @@ impl Link {
         })
     }
 
-    pub fn send(&mut self, bytes: &[u8]) -> Result<(), MigrateError> {
+    pub(crate) fn send(&mut self, bytes: &[u8]) -> Result<(), MigrateError> {
         let outcome = block_with_timeout(self.timeout, redis_client::send(&mut self.stream, bytes));
         self.check_outcome(outcome)
     }
 
     /// Returns the bytes that arrive within `time`, which may be none.
-    pub fn receive(&mut self, time: Duration) -> Result<BytesMut, String> {
+    pub(crate) fn receive(&mut self, time: Duration) -> Result<BytesMut, String> {
         let all = |input: &mut BytesMut| Ok((!input.is_empty()).then(|| input.split()));
         self.input.reserve(READ_BYTES);
         block_with_timeout(time, redis_client::next_reply(&mut self.stream, &mut self.input, &all))
@@ -134,7 +134,7 @@ impl Link {
     }
 
     /// Reads the next reply, which may be an error reply.
-    pub fn reply(&mut self) -> Result<ServerReply, MigrateError> {
+    pub(crate) fn reply(&mut self) -> Result<ServerReply, MigrateError> {
         let take = |input: &mut BytesMut| Ok(parse(input, 0).transpose());
         let parsed = loop {
             let before = self.input.len();
@@ -153,20 +153,20 @@ impl Link {
     }
 
     /// Reads the next reply, and fails if it is an error reply.
-    pub fn ok_reply(&mut self) -> Result<ServerReply, MigrateError> {
+    pub(crate) fn ok_reply(&mut self) -> Result<ServerReply, MigrateError> {
         match self.reply()? {
             ServerReply::Error(reason) => Err(refusal(&self.address, &reason)),
             reply => Ok(reply),
         }
     }
 
-    pub fn request(&mut self, args: &[&[u8]]) -> Result<ServerReply, MigrateError> {
+    pub(crate) fn request(&mut self, args: &[&[u8]]) -> Result<ServerReply, MigrateError> {
         self.send(&dkc_resp::command(args))?;
         self.reply()
     }
 
     /// Like [`Link::request`], but fails on an error reply.
-    pub fn require(&mut self, args: &[&[u8]]) -> Result<ServerReply, MigrateError> {
+    pub(crate) fn require(&mut self, args: &[&[u8]]) -> Result<ServerReply, MigrateError> {
         self.send(&dkc_resp::command(args))?;
         self.ok_reply()
     }

@@ -23,7 +23,7 @@ const SAMPLE_PAGES_MAX: usize = 64;
 /// The migration fails if the keys at risk have grown during this many questions in a row.
 const QUESTIONS_MAX: usize = 3;
 
-pub struct Migration<'m> {
+pub(crate) struct Migration<'m> {
     pub options: &'m Settings<'m>,
     pub shell: &'m dyn Shell,
     pub source: Source,
@@ -37,7 +37,7 @@ pub struct Migration<'m> {
 
 /// The namespaces that a migration is about to take over.
 #[derive(Default)]
-pub struct Claims {
+pub(crate) struct Claims {
     databases: BTreeSet<u64>,
     /// The databases whose present keys are deleted.
     emptied: Vec<u64>,
@@ -63,7 +63,7 @@ impl Claims {
 }
 
 impl<'m> Migration<'m> {
-    pub fn new(
+    pub(crate) fn new(
         options: &'m Settings<'m>,
         shell: &'m dyn Shell,
         source: Source,
@@ -82,7 +82,7 @@ impl<'m> Migration<'m> {
 
     /// Returns the error that ends the migration because the cluster may hold the last copy. A later
     /// migration from another URL then stops too.
-    pub fn keep_copy(&mut self, reason: String) -> MigrateError {
+    pub(crate) fn keep_copy(&mut self, reason: String) -> MigrateError {
         if let Err(error) = self.state.set_copy_kept(true) {
             self.shell.warn(&error.to_string());
         }
@@ -90,14 +90,14 @@ impl<'m> Migration<'m> {
     }
 
     /// Returns the databases that move and have keys, and the number of those keys.
-    pub fn moving_databases(&mut self) -> Result<(Vec<u64>, u64), MigrateError> {
+    pub(crate) fn moving_databases(&mut self) -> Result<(Vec<u64>, u64), MigrateError> {
         let mut databases = self.source.databases()?;
         databases.retain(|database, _| self.options.namespace_of(*database).is_some());
         Ok((databases.keys().copied().collect(), databases.values().sum()))
     }
 
     /// Returns whether a database moves. If so, it makes sure that its namespace may be overwritten.
-    pub fn claim(&mut self, database: u64) -> Result<bool, MigrateError> {
+    pub(crate) fn claim(&mut self, database: u64) -> Result<bool, MigrateError> {
         if self.state.get().claimed.contains(&database) {
             return Ok(true);
         }
@@ -117,7 +117,7 @@ impl<'m> Migration<'m> {
     }
 
     /// Returns the claims for the first database and all others that have keys now. It changes nothing.
-    pub fn claims(&mut self) -> Result<Claims, MigrateError> {
+    pub(crate) fn claims(&mut self) -> Result<Claims, MigrateError> {
         let is_first = !self.state.is_confirmed;
         let starts_over = is_first && self.options.starts_over;
         if !starts_over {
@@ -243,7 +243,7 @@ impl<'m> Migration<'m> {
 
     /// Asks once for all claims, and deletes the keys that are no part of the copy. Returns the number of
     /// keys that move.
-    pub fn claim_all(&mut self) -> Result<u64, MigrateError> {
+    pub(crate) fn claim_all(&mut self) -> Result<u64, MigrateError> {
         let Claims { databases, emptied, keys, .. } = self.confirm_claims(Self::claims)?;
         if self.options.starts_over && !self.state.is_confirmed {
             self.state.change(|state| (state.positions, state.histories) = (Vec::new(), Vec::new()))?;
@@ -285,7 +285,7 @@ impl<'m> Migration<'m> {
     }
 
     /// Checks the source's history, and saves the point that it has reached. Returns the state of each shard.
-    pub fn record_history(&mut self) -> Result<Vec<Health>, MigrateError> {
+    pub(crate) fn record_history(&mut self) -> Result<Vec<Health>, MigrateError> {
         let health = self.check_history()?;
         self.state.change(|state| {
             // Release 0.2.0 saved database 0 in a replica's position until its stream selected another.
@@ -300,7 +300,7 @@ impl<'m> Migration<'m> {
 
     /// Ends the migration if the source has lost many of the copied keys, or if its replication history has
     /// changed. dkc may then hold the last copy.
-    pub fn protect_copy(&mut self) -> Result<(), MigrateError> {
+    pub(crate) fn protect_copy(&mut self) -> Result<(), MigrateError> {
         // The cluster is counted first, so that the source's count is at least as new.
         let count_in_cluster = |database: &u64| Ok((*database, self.target.count(*database)?));
         let copied: Vec<(u64, u64)> =
@@ -326,7 +326,7 @@ impl<'m> Migration<'m> {
 
     /// Returns whether an idle source may be taken as final. A pause does not show that its applications have
     /// stopped.
-    pub fn may_end(&mut self) -> Result<bool, MigrateError> {
+    pub(crate) fn may_end(&mut self) -> Result<bool, MigrateError> {
         if !self.options.awaits_clients {
             return Ok(true);
         }
@@ -334,7 +334,7 @@ impl<'m> Migration<'m> {
     }
 
     /// Sends the replacements that are still buffered. It deletes keys only if the source still has its data.
-    pub fn finish(&mut self) -> Result<(), MigrateError> {
+    pub(crate) fn finish(&mut self) -> Result<(), MigrateError> {
         if self.target.has_deletions() {
             self.protect_copy()?;
         }
@@ -342,7 +342,7 @@ impl<'m> Migration<'m> {
     }
 
     /// Describes the keys of the source that have not moved, and gives its function libraries to the shell.
-    pub fn left_out(&mut self) -> Result<Vec<String>, MigrateError> {
+    pub(crate) fn left_out(&mut self) -> Result<Vec<String>, MigrateError> {
         let mut lines = self.target.describe_left_out();
         for (database, keys) in self.source.databases()? {
             if self.options.url.database.is_none() && self.options.namespace_of(database).is_none() {

@@ -30,7 +30,7 @@ pub struct Preview {
 }
 
 /// Reads one key of each database from each shard, which needs the permissions of a comparison.
-pub fn check_read_permissions(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
+pub(crate) fn check_read_permissions(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
     let (databases, _) = migration.moving_databases()?;
     for shard in 0..migration.source.addresses().len() {
         for database in &databases {
@@ -44,7 +44,7 @@ pub fn check_read_permissions(migration: &mut Migration<'_>) -> Result<(), Migra
 
 /// Returns why the source cannot be followed, as far as that is known without `PSYNC`. A user that may run
 /// only `PSYNC` would get a snapshot, but could not acknowledge it.
-pub fn replication_refusal(migration: &mut Migration<'_>) -> Result<Option<String>, MigrateError> {
+pub(crate) fn replication_refusal(migration: &mut Migration<'_>) -> Result<Option<String>, MigrateError> {
     match migration.source.offsets() {
         Err(MigrateError::Refused(reason)) => return Ok(Some(reason)),
         other => drop(other?),
@@ -69,7 +69,7 @@ fn probe_for_refusal(
 }
 
 /// Runs all checks, and reads every key that would move.
-pub fn dry_run(migration: &mut Migration<'_>) -> Result<(Preview, Growth), MigrateError> {
+pub(crate) fn dry_run(migration: &mut Migration<'_>) -> Result<(Preview, Growth), MigrateError> {
     let (options, shell, mut preview) = (migration.options, migration.shell, Preview::default());
     // A server of an early release cannot execute the commands of a migration, not even this read.
     let key = (options.url.database.unwrap_or(0), "dry-run".into());

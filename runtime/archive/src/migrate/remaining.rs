@@ -20,7 +20,7 @@ use super::verdict::require_keys;
 /// The values that were fetched are stored once they reach this size.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
-pub fn copy(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
+pub(crate) fn copy(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
     let (databases, total) = migration.moving_databases()?;
     let (mut scan, mut seen, mut batch) =
         (KeyScan::new(&migration.source, databases.into_iter()), 0, Batch::default());
@@ -45,7 +45,7 @@ pub fn copy(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
 }
 
 /// Returns why a key cannot be stored, as a phrase that can follow the word "keys".
-pub fn refusal(target: &Target<'_>, saved: &SavedKey) -> Option<String> {
+pub(crate) fn refusal(target: &Target<'_>, saved: &SavedKey) -> Option<String> {
     match saved.content.as_ref().map_or(0, |content| content.size_bytes()) {
         0..=RESTORE_MAX_BYTES => target.limits().records(saved.clone()).err(),
         _ => Some(format!("of more than {RESTORE_MAX_BYTES} bytes, which cannot be stored in one step")),
@@ -57,7 +57,10 @@ fn upstream_mark_key(key: &[u8]) -> Option<Bytes> {
 }
 
 /// Returns the keys for which the cluster has neither a value nor a mark.
-pub fn unsettled_keys(target: &mut Target<'_>, keys: Vec<SourceKey>) -> Result<Vec<SourceKey>, MigrateError> {
+pub(crate) fn unsettled_keys(
+    target: &mut Target<'_>,
+    keys: Vec<SourceKey>,
+) -> Result<Vec<SourceKey>, MigrateError> {
     let (mut queried, mut checks) = (Vec::new(), Vec::new());
     for key in keys {
         let Some(mark) = upstream_mark_key(&key.1) else {

@@ -29,7 +29,7 @@ const SCAN_LIMITS: &str = "A scan reads each key at another moment and sees no l
 const STILL_DIFFERS: &str = "keys keep differing although the source is idle; check that no application writes \
     to the namespace, and that its quota evicts no keys";
 
-pub fn run(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
+pub(crate) fn run(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
     let keys = migration.claim_all()?;
     let follower = if migration.options.scans { None } else { synchronise(migration, keys)? };
     let Some(follower) = follower else { return scan_until_equal(migration) };

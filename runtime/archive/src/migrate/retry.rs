@@ -28,7 +28,7 @@ const SNAPSHOT_ADVICE: &str = "Redis drops a replica when the writes during a sn
 
 /// The facts about an attempt that has failed.
 #[derive(Clone, Copy)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     pub duration: Duration,
     pub has_forked: bool,
     /// Whether the next attempt has a position from which it can try to continue.
@@ -36,7 +36,7 @@ pub struct Attempt {
 }
 
 #[derive(Default)]
-pub struct Retries {
+pub(crate) struct Retries {
     restarts: u32,
     outages: u32,
     snapshots: u32,
@@ -45,7 +45,7 @@ pub struct Retries {
 
 impl Retries {
     /// Returns the pause before the next attempt and a warning if there is news, or the final error.
-    pub fn after(
+    pub(crate) fn after(
         &mut self,
         error: MigrateError,
         attempt: Attempt,

@@ -32,7 +32,7 @@ pub struct DatabaseToMigrate {
     pub bytes: u64,
 }
 
-pub fn outline(migration: &mut Migration<'_>) -> Result<Outline, MigrateError> {
+pub(crate) fn outline(migration: &mut Migration<'_>) -> Result<Outline, MigrateError> {
     let (databases, _) = migration.moving_databases()?;
     Ok(Outline {
         namespaces: databases.into_iter().map(|database| migration.target.namespace(database)).collect(),
@@ -42,7 +42,9 @@ pub fn outline(migration: &mut Migration<'_>) -> Result<Outline, MigrateError> {
 }
 
 /// Measures the keys to migrate. The migration's target records each key that cannot be migrated.
-pub fn measure(migration: &mut Migration<'_>) -> Result<(Vec<DatabaseToMigrate>, Growth), MigrateError> {
+pub(crate) fn measure(
+    migration: &mut Migration<'_>,
+) -> Result<(Vec<DatabaseToMigrate>, Growth), MigrateError> {
     let (options, shell) = (migration.options, migration.shell);
     let (databases, total) = migration.moving_databases()?;
     let present: u64 =

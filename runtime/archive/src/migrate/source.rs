@@ -25,7 +25,7 @@ const SCAN_COUNT: &[u8] = b"500";
 /// The search for the primaries ends once it has tried this many Sentinels or cluster nodes.
 const NODES_TRIED_MAX: usize = 20;
 
-pub struct Source {
+pub(crate) struct Source {
     /// The primaries, called *shards*, in the order of their first slots.
     shards: Vec<Shard>,
     /// The last slot of each range, with the index of its shard.
@@ -45,13 +45,13 @@ struct Shard {
 
 /// A position in the replication stream of a shard.
 #[derive(Debug, Clone, Copy)]
-pub struct Moment {
+pub(crate) struct Moment {
     pub shard: usize,
     pub offset: u64,
 }
 
 /// The state of one key at the source.
-pub struct FetchedKey {
+pub(crate) struct FetchedKey {
     pub key: SourceKey,
     /// `None` if the key does not exist.
     pub value: Option<SavedKey>,
@@ -138,7 +138,7 @@ fn newest_topology(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Topo
 
 impl Source {
     /// Connects to all primaries. `peers` are the Sentinels or cluster nodes from an earlier attempt.
-    pub fn connect(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Source, MigrateError> {
+    pub(crate) fn connect(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Source, MigrateError> {
         let Topology { mut primaries, peers, .. } = newest_topology(options, peers)?;
         primaries.order();
         let (mut shards, mut layout) = (Vec::<Shard>::new(), Vec::new());
@@ -158,7 +158,7 @@ impl Source {
     }
 
     /// Returns the state of each shard. Fails if one is a replica that has lost its primary.
-    pub fn health(&mut self) -> Result<Vec<Health>, MigrateError> {
+    pub(crate) fn health(&mut self) -> Result<Vec<Health>, MigrateError> {
         let health = |Shard { link, .. }: &mut Shard| {
             let ServerReply::Text(Some(info)) = link.require(&[b"INFO"])? else {
                 return Err(refusal(&link.address, "an invalid reply to INFO"));
@@ -171,7 +171,7 @@ impl Source {
         self.shards.iter_mut().map(health).collect()
     }
 
-    pub fn addresses(&self) -> Vec<NodeAddress> {
+    pub(crate) fn addresses(&self) -> Vec<NodeAddress> {
         self.shards.iter().map(|shard| shard.link.address.clone()).collect()
     }
 
@@ -181,7 +181,7 @@ impl Source {
     }
 
     /// Returns the number of keys in each database that has any.
-    pub fn databases(&mut self) -> Result<BTreeMap<u64, u64>, MigrateError> {
+    pub(crate) fn databases(&mut self) -> Result<BTreeMap<u64, u64>, MigrateError> {
         let mut all = BTreeMap::new();
         for (database, keys) in self.keyspaces()?.into_iter().flatten() {
             *all.entry(database).or_default() += keys;
@@ -190,7 +190,7 @@ impl Source {
     }
 
     /// Like [`Source::databases`], but for each shard.
-    pub fn keyspaces(&mut self) -> Result<Vec<BTreeMap<u64, u64>>, MigrateError> {
+    pub(crate) fn keyspaces(&mut self) -> Result<Vec<BTreeMap<u64, u64>>, MigrateError> {
         let counts = |line: &str| {
             let (database, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
             Some((database.parse().ok()?, rest.split(',').next()?.parse::<u64>().ok()?))
@@ -216,7 +216,7 @@ impl Source {
 
     /// Returns why an application may still write to the source, or `None` if no other client is connected.
     /// Sentinels and replicas do not count.
-    pub fn possible_writers(&mut self) -> Result<Option<String>, MigrateError> {
+    pub(crate) fn possible_writers(&mut self) -> Result<Option<String>, MigrateError> {
         if self.health()?.iter().any(|health| health.history.is_replica) {
             return Ok(Some("the source is a replica, which does not see the clients of its primary".into()));
         }
@@ -242,7 +242,7 @@ impl Source {
     }
 
     /// Returns the memory that all shards use, or `None` if one does not tell.
-    pub fn memory_bytes(&mut self) -> Result<Option<u64>, MigrateError> {
+    pub(crate) fn memory_bytes(&mut self) -> Result<Option<u64>, MigrateError> {
         let used = |shard: &mut Shard| {
             let info = shard.link.request(&[b"INFO", b"memory"])?;
             let mut lines = info.text().unwrap_or_default().lines();
@@ -253,7 +253,7 @@ impl Source {
 
     /// Returns the function libraries, or the source's refusal to list them. A source without the command has
     /// none.
-    pub fn libraries(&mut self) -> Result<Result<Libraries, String>, MigrateError> {
+    pub(crate) fn libraries(&mut self) -> Result<Result<Libraries, String>, MigrateError> {
         let reply = self.shards[0].link.request(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
         if let ServerReply::Error(reason) = &reply
             && !reason.starts_with("ERR unknown command")
@@ -269,7 +269,7 @@ impl Source {
     }
 
     /// Returns the current end of each shard's replication stream.
-    pub fn offsets(&mut self) -> Result<Vec<u64>, MigrateError> {
+    pub(crate) fn offsets(&mut self) -> Result<Vec<u64>, MigrateError> {
         let offset = |Shard { link, .. }: &mut Shard| {
             replication_offset(&link.require(&[b"ROLE"])?)
                 .ok_or_else(|| refusal(&link.address, "no offset in ROLE"))
@@ -278,7 +278,7 @@ impl Source {
     }
 
     /// Returns a page of a database's keys, and the next cursor, which is `None` after the last page.
-    pub fn scan(
+    pub(crate) fn scan(
         &mut self,
         shard: usize,
         database: u64,
@@ -298,7 +298,7 @@ impl Source {
 
     /// Reads keys with their values, and passes them to `visit` one by one. Without `needs_moments`, every
     /// offset is 0.
-    pub fn fetch(
+    pub(crate) fn fetch(
         &mut self,
         keys: impl IntoIterator<Item = SourceKey>,
         needs_moments: bool,
@@ -412,21 +412,21 @@ fn decode_dumped_key(
 }
 
 /// A scan of all shards and of some databases.
-pub struct KeyScan {
+pub(crate) struct KeyScan {
     /// The shards and databases that remain, last one first.
     left: Vec<(usize, u64)>,
     cursor: Option<String>,
 }
 
 impl KeyScan {
-    pub fn new(source: &Source, databases: impl Iterator<Item = u64>) -> KeyScan {
+    pub(crate) fn new(source: &Source, databases: impl Iterator<Item = u64>) -> KeyScan {
         let left =
             databases.flat_map(|database| (0..source.shards.len()).map(move |shard| (shard, database)));
         KeyScan { left: left.collect(), cursor: None }
     }
 
     /// Returns the next keys, or `None` at the end. A key may be returned more than once.
-    pub fn next_page(&mut self, source: &mut Source) -> Result<Option<Vec<SourceKey>>, MigrateError> {
+    pub(crate) fn next_page(&mut self, source: &mut Source) -> Result<Option<Vec<SourceKey>>, MigrateError> {
         let Some(&(shard, database)) = self.left.last() else { return Ok(None) };
         let (names, next) = source.scan(shard, database, self.cursor.as_deref().unwrap_or("0"))?;
         self.cursor = next;

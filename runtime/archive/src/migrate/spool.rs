@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::interface::MigrateError;
 
-pub struct Spool {
+pub(crate) struct Spool {
     file: File,
     directory: PathBuf,
     state: Mutex<State>,
@@ -32,10 +32,10 @@ struct State {
 }
 
 /// The reading end. Reads block until there are bytes, and fail once the spool has ended and is empty.
-pub struct SpoolReader(pub Arc<Spool>);
+pub(crate) struct SpoolReader(pub Arc<Spool>);
 
 impl Spool {
-    pub fn create(directory: &Path) -> io::Result<Arc<Spool>> {
+    pub(crate) fn create(directory: &Path) -> io::Result<Arc<Spool>> {
         let path = directory.join(format!("{}.spool", uuid::Uuid::new_v4()));
         let file =
             File::options().read(true).write(true).create_new(true).mode(crate::FILE_MODE).open(&path)?;
@@ -48,7 +48,7 @@ impl Spool {
         }))
     }
 
-    pub fn write(&self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&self, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.state.lock();
         self.file.write_all_at(bytes, state.written).inspect_err(|error| {
             (state.end, state.has_failed) = (Some(error.to_string()), true);
@@ -60,17 +60,17 @@ impl Spool {
     }
 
     /// Records that no more bytes follow. The first reason is kept.
-    pub fn end(&self, reason: String) {
+    pub(crate) fn end(&self, reason: String) {
         self.state.lock().end.get_or_insert(reason);
         self.changed.notify_one();
     }
 
-    pub fn end_reason(&self) -> Option<String> {
+    pub(crate) fn end_reason(&self) -> Option<String> {
         self.state.lock().end.clone()
     }
 
     /// Returns the error that ends the migration if a write has failed. A retry would fail too.
-    pub fn failure(&self) -> Option<MigrateError> {
+    pub(crate) fn failure(&self) -> Option<MigrateError> {
         let state = self.state.lock();
         let reason = state.end.as_ref().filter(|_| state.has_failed)?;
         Some(MigrateError::Refused(format!(
@@ -81,7 +81,7 @@ impl Spool {
     }
 
     /// Waits at most `time` for bytes or for the end, and returns whether a read would return at once.
-    pub fn wait(&self, time: Duration) -> bool {
+    pub(crate) fn wait(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         self.changed.wait_while_for(&mut state, |state| state.is_waiting(), time);
         !state.is_waiting()

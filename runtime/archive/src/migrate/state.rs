@@ -16,7 +16,7 @@ use super::interface::{MigrateError, Options};
 
 /// A position in the replication stream of one shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub(crate) struct Position {
     pub replication_id: String,
     pub offset: u64,
     /// The database that the stream has selected there.
@@ -24,7 +24,7 @@ pub struct Position {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct State {
+pub(crate) struct State {
     /// The source, without its password.
     source: String,
     /// The databases whose namespaces the migration may overwrite.
@@ -44,14 +44,14 @@ pub struct State {
 
 impl State {
     /// Records for each shard the offset after the last write that was copied.
-    pub fn set_written(&mut self, offsets: &[u64]) {
+    pub(crate) fn set_written(&mut self, offsets: &[u64]) {
         for (history, offset) in self.histories.iter_mut().zip(offsets) {
             history.written_offset = Some(*offset);
         }
     }
 
     /// Returns the histories from which the copy was made, as far as they are known.
-    pub fn copied_histories(&self) -> Vec<History> {
+    pub(crate) fn copied_histories(&self) -> Vec<History> {
         if !self.histories.is_empty() {
             return self.histories.clone();
         }
@@ -64,7 +64,7 @@ impl State {
     }
 }
 
-pub struct StateFile {
+pub(crate) struct StateFile {
     path: PathBuf,
     state: State,
     /// Whether this process has asked the operator about the namespaces that an earlier one has claimed.
@@ -77,12 +77,12 @@ pub struct StateFile {
 impl StateFile {
     /// Locks and reads the file. The state of a migration from another source is ignored, unless its copy
     /// was kept.
-    pub fn open(options: &Options) -> Result<StateFile, MigrateError> {
+    pub(crate) fn open(options: &Options) -> Result<StateFile, MigrateError> {
         StateFile::read(options, File::create(options.state_file.with_extension("lock")).map(Some))
     }
 
     /// Reads the file for a dry run, which creates no file and keeps no lock.
-    pub fn peek(options: &Options) -> Result<StateFile, MigrateError> {
+    pub(crate) fn peek(options: &Options) -> Result<StateFile, MigrateError> {
         let mut file =
             StateFile::read(options, Ok(File::open(options.state_file.with_extension("lock")).ok()))?;
         drop(file.lock.take());
@@ -110,20 +110,20 @@ impl StateFile {
         Ok(StateFile { path, state, is_confirmed: false, other_kept_source, lock })
     }
 
-    pub fn get(&self) -> &State {
+    pub(crate) fn get(&self) -> &State {
         &self.state
     }
 
     /// Records whether the copy is kept. A dry run records nothing, and neither does a migration that has
     /// claimed nothing, because it would replace the state of another.
-    pub fn set_copy_kept(&mut self, is_kept: bool) -> Result<(), MigrateError> {
+    pub(crate) fn set_copy_kept(&mut self, is_kept: bool) -> Result<(), MigrateError> {
         if self.lock.is_none() || self.state.claimed.is_empty() {
             return Ok(());
         }
         self.change(|state| state.is_copy_kept = is_kept)
     }
 
-    pub fn change(&mut self, change: impl FnOnce(&mut State)) -> Result<(), MigrateError> {
+    pub(crate) fn change(&mut self, change: impl FnOnce(&mut State)) -> Result<(), MigrateError> {
         let before = self.state.clone();
         change(&mut self.state);
         if self.state == before {
@@ -135,7 +135,7 @@ impl StateFile {
 
     /// Forgets a finished migration. Applications now write to the namespaces, so another run must ask before
     /// it overwrites them.
-    pub fn remove(&mut self) -> Result<(), MigrateError> {
+    pub(crate) fn remove(&mut self) -> Result<(), MigrateError> {
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed

@@ -20,9 +20,9 @@ use crate::import::saved::Converter;
 const REQUEST_BYTES: usize = 2 * 1024 * 1024;
 
 /// The answers of a transaction, or the reason why it has changed nothing.
-pub type Answers = Result<Vec<Value>, String>;
+pub(crate) type Answers = Result<Vec<Value>, String>;
 
-pub struct Target<'m> {
+pub(crate) struct Target<'m> {
     options: &'m Options,
     shell: &'m dyn Shell,
     /// The records and deletions that have not been sent yet. No key is in both.
@@ -40,13 +40,17 @@ fn unexpected_reply(reply: &ControlReply) -> MigrateError {
 }
 
 /// Combines operations on keys of one slot. The list must not be empty.
-pub fn transaction(namespace: Namespace, watched: Vec<(bytes::Bytes, u64)>, all: Vec<Operation>) -> Command {
+pub(crate) fn transaction(
+    namespace: Namespace,
+    watched: Vec<(bytes::Bytes, u64)>,
+    all: Vec<Operation>,
+) -> Command {
     let key = Key { namespace, bytes: all[0].key.clone() };
     Operations { key, watched: Some(watched), all }.into_command()
 }
 
 impl<'m> Target<'m> {
-    pub fn new(options: &'m Options, shell: &'m dyn Shell) -> Target<'m> {
+    pub(crate) fn new(options: &'m Options, shell: &'m dyn Shell) -> Target<'m> {
         let (records, deletions, left_out) = Default::default();
         Target {
             options,
@@ -61,11 +65,11 @@ impl<'m> Target<'m> {
     }
 
     /// Returns the namespace of a database that moves.
-    pub fn namespace(&self, database: u64) -> Namespace {
+    pub(crate) fn namespace(&self, database: u64) -> Namespace {
         self.options.namespace_of(database).expect("only databases that move reach the target")
     }
 
-    pub fn count(&self, database: u64) -> Result<u64, MigrateError> {
+    pub(crate) fn count(&self, database: u64) -> Result<u64, MigrateError> {
         let request = DataRequest::Count { namespace: self.namespace(database) };
         match self.shell.ask(ControlRequest::Data(request))? {
             ControlReply::Data(Reply::Count { records, .. }) => Ok(records),
@@ -74,13 +78,13 @@ impl<'m> Target<'m> {
     }
 
     /// Deletes all keys of a database.
-    pub fn empty(&self, database: u64) -> Result<(), MigrateError> {
+    pub(crate) fn empty(&self, database: u64) -> Result<(), MigrateError> {
         let flush = Command::Write(Write::Flush { namespace: self.namespace(database), after_ms: 0 });
         require_success(self.execute(&[flush])?)
     }
 
     /// Executes independent commands, and returns their answers in order.
-    pub fn execute(&self, commands: &[Command]) -> Result<Vec<Answers>, MigrateError> {
+    pub(crate) fn execute(&self, commands: &[Command]) -> Result<Vec<Answers>, MigrateError> {
         let (mut all, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (index, command) in commands.iter().enumerate() {
             let mut encoded = BytesMut::new();
@@ -101,7 +105,7 @@ impl<'m> Target<'m> {
     }
 
     /// Runs the same actions on each key.
-    pub fn on_each(&self, keys: &[SourceKey], acts: &[Act]) -> Result<Vec<Answers>, MigrateError> {
+    pub(crate) fn on_each(&self, keys: &[SourceKey], acts: &[Act]) -> Result<Vec<Answers>, MigrateError> {
         let command = |(database, key): &SourceKey| {
             let all = acts.iter().map(|act| Operation { key: key.clone(), act: act.clone() });
             transaction(self.namespace(*database), Vec::new(), all.collect())
@@ -109,7 +113,7 @@ impl<'m> Target<'m> {
         self.execute(&keys.iter().map(command).collect::<Vec<_>>())
     }
 
-    pub fn export(
+    pub(crate) fn export(
         &self,
         database: u64,
         cursor: Option<String>,
@@ -121,13 +125,13 @@ impl<'m> Target<'m> {
         }
     }
 
-    pub fn limits(&self) -> ImportLimits {
+    pub(crate) fn limits(&self) -> ImportLimits {
         ImportLimits { database: None, value_max_bytes: self.options.value_max_bytes, now_ms: 0 }
     }
 
     /// Replaces a key, or deletes it for `None` or for a value that the cluster cannot store. Returns whether
     /// the key is left out. Call `Migration::finish` before the key is used or replaced again.
-    pub fn replace(&mut self, key: SourceKey, value: Option<SavedKey>) -> Result<bool, MigrateError> {
+    pub(crate) fn replace(&mut self, key: SourceKey, value: Option<SavedKey>) -> Result<bool, MigrateError> {
         let records = match value.map(|saved| self.limits().records(saved)) {
             Some(Ok(records)) => records,
             refused => {
@@ -168,12 +172,12 @@ impl<'m> Target<'m> {
         Ok(())
     }
 
-    pub fn has_deletions(&self) -> bool {
+    pub(crate) fn has_deletions(&self) -> bool {
         !self.deletions.is_empty()
     }
 
     /// Sends the replacements that are still buffered. Only `Migration::finish` may call this.
-    pub fn finish(&mut self) -> Result<(), MigrateError> {
+    pub(crate) fn finish(&mut self) -> Result<(), MigrateError> {
         self.send_records()?;
         let (keys, delete) =
             (std::mem::take(&mut self.deletions), crate::import::step::delete(&Default::default()).act);
@@ -181,7 +185,7 @@ impl<'m> Target<'m> {
     }
 
     /// Describes the keys that were left out, with one line for each reason.
-    pub fn describe_left_out(&self) -> Vec<String> {
+    pub(crate) fn describe_left_out(&self) -> Vec<String> {
         let mut report = Converter::new(self.limits());
         self.left_out.iter().for_each(|((_, key), reason)| report.note(key, reason.clone()));
         report.left_out()

@@ -21,16 +21,16 @@ use super::source::Source;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The report of a migration whose two sides are equal. Only [`conclude`] creates it.
-pub struct Equal(Report);
+pub(crate) struct Equal(Report);
 
 impl Equal {
-    pub fn into_report(self) -> Report {
+    pub(crate) fn into_report(self) -> Report {
         self.0
     }
 }
 
 /// Runs the last comparison, which returns whether it has found no difference. Returns `None` if it has.
-pub fn conclude<'m>(
+pub(crate) fn conclude<'m>(
     migration: &mut Migration<'m>,
     compare: impl FnOnce(&mut Migration<'m>) -> Result<bool, MigrateError>,
 ) -> Result<Option<Equal>, MigrateError> {
@@ -63,12 +63,12 @@ pub fn conclude<'m>(
     Ok(Some(Equal(Report { keys, left_out })))
 }
 
-pub fn resharded_error() -> MigrateError {
+pub(crate) fn resharded_error() -> MigrateError {
     MigrateError::StartOver("the slots of the source have moved".into())
 }
 
 /// Fails if no key would move, because the address or the database is then probably wrong.
-pub fn require_keys(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
+pub(crate) fn require_keys(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
     if migration.moving_databases()?.1 > 0 {
         return Ok(());
     }

@@ -28,7 +28,7 @@ const ATTEMPTS_LIMIT: u32 = 100;
 
 /// The source of the S3 credentials. It is not `Debug`, because a command line may contain secrets.
 #[derive(Clone)]
-pub enum Keys {
+pub(crate) enum Keys {
     Fixed(Credentials),
     /// The command line of a `credential_process`.
     Process(String),
@@ -38,7 +38,7 @@ pub enum Keys {
 
 impl Keys {
     /// Returns the keys for the next request. Keys from a `credential_process` can change during a backup.
-    pub fn current(&self) -> Result<Credentials, String> {
+    pub(crate) fn current(&self) -> Result<Credentials, String> {
         match self {
             Keys::Fixed(credentials) => Ok(credentials.clone()),
             Keys::Process(command) => credential_process::credentials(command, SystemTime::now()),
@@ -47,7 +47,7 @@ impl Keys {
     }
 }
 
-pub struct Access {
+pub(crate) struct Access {
     pub keys: Keys,
     /// `None` means Amazon's server for the region.
     pub endpoint: Option<String>,
@@ -64,7 +64,7 @@ type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 type Files<'a> = &'a dyn Fn(&str) -> std::io::Result<Option<String>>;
 
 impl Access {
-    pub fn of_environment() -> Result<Access, String> {
+    pub(crate) fn of_environment() -> Result<Access, String> {
         Access::with_keys(None)
     }
 
@@ -121,7 +121,7 @@ impl Access {
     }
 
     /// Returns the address of a bucket on this server.
-    pub fn bucket(&self, name: &str) -> Result<Bucket, String> {
+    pub(crate) fn bucket(&self, name: &str) -> Result<Bucket, String> {
         let region = &self.region;
         let endpoint = match &self.endpoint {
             Some(endpoint) => endpoint.clone(),

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-pub type Section = BTreeMap<String, String>;
+pub(crate) type Section = BTreeMap<String, String>;
 
 #[derive(Default)]
-pub struct AwsFile {
+pub(crate) struct AwsFile {
     /// The sections by title. Titles are stored without quotes and repeated spaces, for example `profile
     /// team`.
     sections: BTreeMap<String, Section>,
@@ -15,7 +15,7 @@ pub struct AwsFile {
 }
 
 impl AwsFile {
-    pub fn parse(text: &str) -> AwsFile {
+    pub(crate) fn parse(text: &str) -> AwsFile {
         let mut file = AwsFile::default();
         let mut title = None;
         // The name and the indentation of the open group.
@@ -57,7 +57,7 @@ impl AwsFile {
         file
     }
 
-    pub fn section(&self, title: &str) -> Option<&Section> {
+    pub(crate) fn section(&self, title: &str) -> Option<&Section> {
         self.sections.get(&normalized_title(title))
     }
 }

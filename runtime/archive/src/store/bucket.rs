@@ -18,7 +18,7 @@ const PAGES_MAX: usize = 10_000;
 /// The storage classes whose objects must be brought back before they can be read.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
-pub struct BucketStore {
+pub(crate) struct BucketStore {
     remote: Arc<S3Client>,
     /// The key prefix, which is empty or ends with a slash.
     prefix: String,
@@ -26,7 +26,12 @@ pub struct BucketStore {
 }
 
 impl BucketStore {
-    pub fn new(access: &Access, bucket: &str, prefix: &str, shown: &Path) -> Result<BucketStore, String> {
+    pub(crate) fn new(
+        access: &Access,
+        bucket: &str,
+        prefix: &str,
+        shown: &Path,
+    ) -> Result<BucketStore, String> {
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
         Ok(BucketStore { remote: Arc::new(S3Client::new(access, bucket)?), prefix, shown: shown.into() })
     }

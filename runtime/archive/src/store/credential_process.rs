@@ -33,7 +33,7 @@ struct CachedKeys {
 static CACHE: Mutex<BTreeMap<String, CachedKeys>> = Mutex::new(BTreeMap::new());
 
 /// Returns the keys to sign with at `now`. If a renewal fails, the old keys are used until they expire.
-pub fn credentials(command: &str, now: SystemTime) -> Result<Credentials, String> {
+pub(crate) fn credentials(command: &str, now: SystemTime) -> Result<Credentials, String> {
     cached(command, now, &|| fetch(command, now))
 }
 

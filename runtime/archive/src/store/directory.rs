@@ -9,12 +9,12 @@ use dkc_platform::durable_file;
 use super::super::{ArchiveError, FILE_MODE};
 use super::{NewFile, Store, join_path, shared};
 
-pub struct DirectoryStore {
+pub(crate) struct DirectoryStore {
     path: PathBuf,
 }
 
 impl DirectoryStore {
-    pub fn new(path: &Path) -> DirectoryStore {
+    pub(crate) fn new(path: &Path) -> DirectoryStore {
         DirectoryStore { path: path.into() }
     }
 

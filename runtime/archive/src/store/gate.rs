@@ -34,7 +34,7 @@ pub(super) enum Verb {
 }
 
 impl Verb {
-    pub fn script(self) -> String {
+    pub(crate) fn script(self) -> String {
         match self {
             Verb::Hold => "exec cat\n".to_owned(),
             Verb::Read => include_str!("scripts/read.sh").to_owned(),
@@ -48,7 +48,7 @@ impl Verb {
     }
 
     /// Returns the request for a path below the gate's directory `place`. The gate refuses any other path.
-    pub fn request(self, place: &Path, path: &Path, more: &[&str]) -> String {
+    pub(crate) fn request(self, place: &Path, path: &Path, more: &[&str]) -> String {
         let below = path.strip_prefix(place).unwrap_or(Path::new(".."));
         format!("dkc-backups {self} /{} {}", below.display(), more.join(" "))
     }

@@ -14,7 +14,7 @@ use super::gate::Verb;
 use super::ssh::{Login, Ssh};
 use super::{NewFile, Store, join_path};
 
-pub struct HostStore {
+pub(crate) struct HostStore {
     /// `[USER@]HOST[:PORT]`
     host: String,
     dir: PathBuf,
@@ -23,7 +23,7 @@ pub struct HostStore {
 }
 
 impl HostStore {
-    pub fn new(host: &str, dir: &Path, shown: &Path) -> HostStore {
+    pub(crate) fn new(host: &str, dir: &Path, shown: &Path) -> HostStore {
         HostStore { host: host.into(), dir: dir.into(), shown: shown.into(), login: OnceLock::new() }
     }
 

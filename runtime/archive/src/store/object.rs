@@ -19,7 +19,7 @@ use super::retry::{Backoff, Failure, FailureKind};
 const PART_BYTES: usize = 16 * 1024 * 1024;
 const PARTS_MAX: usize = 10_000;
 
-pub struct ObjectWriter {
+pub(crate) struct ObjectWriter {
     remote: Arc<S3Client>,
     key: String,
     buffer: Vec<u8>,
@@ -28,7 +28,7 @@ pub struct ObjectWriter {
 }
 
 impl ObjectWriter {
-    pub fn new(remote: Arc<S3Client>, key: String) -> ObjectWriter {
+    pub(crate) fn new(remote: Arc<S3Client>, key: String) -> ObjectWriter {
         ObjectWriter { remote, key, buffer: Vec::new(), upload: None }
     }
 
@@ -84,7 +84,7 @@ impl Drop for ObjectWriter {
     }
 }
 
-pub struct ObjectReader {
+pub(crate) struct ObjectReader {
     remote: Arc<S3Client>,
     key: String,
     body: BodyReader<'static>,
@@ -96,7 +96,7 @@ pub struct ObjectReader {
 
 impl ObjectReader {
     /// Opens an object. Returns `None` if it does not exist.
-    pub fn open(remote: Arc<S3Client>, key: String) -> io::Result<Option<ObjectReader>> {
+    pub(crate) fn open(remote: Arc<S3Client>, key: String) -> io::Result<Option<ObjectReader>> {
         let response = match remote.get(&key, 0) {
             Err(failure) if failure.code == "NoSuchKey" => return Ok(None),
             response => response?,

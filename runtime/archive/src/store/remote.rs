@@ -41,7 +41,7 @@ const IF_ABSENT: Header = ("if-none-match", "*");
 
 type Header = (&'static str, &'static str);
 
-pub struct S3Client {
+pub(crate) struct S3Client {
     agent: Agent,
     bucket: Bucket,
     keys: Keys,
@@ -52,7 +52,7 @@ pub struct S3Client {
 }
 
 /// A multipart upload in progress.
-pub struct Upload {
+pub(crate) struct Upload {
     id: String,
     /// A random value in the object's metadata. It distinguishes the result of this upload from an older
     /// object of the same name, which the size and the ETag cannot do on every server.
@@ -62,7 +62,7 @@ pub struct Upload {
 }
 
 impl S3Client {
-    pub fn new(access: &Access, bucket: &str) -> Result<S3Client, String> {
+    pub(crate) fn new(access: &Access, bucket: &str) -> Result<S3Client, String> {
         let (bucket, agent) = (access.bucket(bucket)?, http_agent(access)?);
         // Fetch the keys now, so that a failing `credential_process` is reported as an access error.
         access.keys.current()?;
@@ -78,7 +78,7 @@ impl S3Client {
     }
 
     /// Returns one page of the names directly below a prefix, as XML.
-    pub fn list(&self, prefix: &str, token: Option<&str>) -> Result<String, Failure> {
+    pub(crate) fn list(&self, prefix: &str, token: Option<&str>) -> Result<String, Failure> {
         self.with_retries(self.retry, |keys| {
             let mut list = self.bucket.list_objects_v2(Some(keys));
             list.with_prefix(prefix);
@@ -92,7 +92,7 @@ impl S3Client {
 
     /// Requests an object from `from_byte` on. The caller reads the body, and calls this again if the
     /// connection breaks.
-    pub fn get(&self, key: &str, from_byte: u64) -> Result<Response<Body>, Failure> {
+    pub(crate) fn get(&self, key: &str, from_byte: u64) -> Result<Response<Body>, Failure> {
         self.with_retries(self.retry, |keys| {
             let request = self.agent.get(signed_url(&self.bucket.get_object(Some(keys), key)));
             let request =
@@ -101,7 +101,7 @@ impl S3Client {
         })
     }
 
-    pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Failure> {
         let is_stored = || {
             let mut stored = Vec::new();
             let read = |it: Response<Body>| {
@@ -146,7 +146,7 @@ impl S3Client {
         Ok(())
     }
 
-    pub fn delete(&self, key: &str) -> Result<(), Failure> {
+    pub(crate) fn delete(&self, key: &str) -> Result<(), Failure> {
         self.with_retries(self.retry, |keys| {
             let delete = self.bucket.delete_object(Some(keys), key);
             match self.check_response(self.agent.delete(signed_url(&delete)).call()) {
@@ -157,7 +157,7 @@ impl S3Client {
         })
     }
 
-    pub fn begin_upload(&self, key: &str) -> io::Result<Upload> {
+    pub(crate) fn begin_upload(&self, key: &str) -> io::Result<Upload> {
         let marker = uuid::Uuid::new_v4().simple().to_string();
         let text = self.with_retries(self.retry, |keys| {
             let mut create = self.bucket.create_multipart_upload(Some(keys), key);
@@ -170,7 +170,7 @@ impl S3Client {
         Ok(Upload { id: id.into(), marker, etags: Vec::new() })
     }
 
-    pub fn put_part(&self, key: &str, upload: &mut Upload, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn put_part(&self, key: &str, upload: &mut Upload, bytes: &[u8]) -> io::Result<()> {
         let number = upload.etags.len() as u16 + 1;
         let response = self.with_retries(self.retry, |keys| {
             self.send(self.bucket.upload_part(Some(keys), key, number, &upload.id), None, bytes)
@@ -180,7 +180,7 @@ impl S3Client {
         Ok(())
     }
 
-    pub fn complete_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
+    pub(crate) fn complete_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
         let completed = self.write_object(
             || self.is_stored(key, upload),
             |keys, condition| {
@@ -206,7 +206,7 @@ impl S3Client {
         head.is_ok_and(|response| header(&response, MARKER_HEADER) == Some(&upload.marker))
     }
 
-    pub fn abort_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
+    pub(crate) fn abort_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
         self.with_retries(self.retry.at_most(ABORT_ATTEMPTS), |keys| {
             let abort = self.bucket.abort_multipart_upload(Some(keys), key, &upload.id);
             self.check_response(self.agent.delete(signed_url(&abort)).call()).map(drop)
@@ -320,7 +320,7 @@ pub fn https_config(roots: RootCerts) -> TlsConfig {
         .build()
 }
 
-pub fn header<'r>(response: &'r Response<Body>, name: &str) -> Option<&'r str> {
+pub(crate) fn header<'r>(response: &'r Response<Body>, name: &str) -> Option<&'r str> {
     response.headers().get(name)?.to_str().ok()
 }
 
@@ -374,6 +374,6 @@ fn xml_element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
 }
 
 /// Creates the error for a response that does not follow the S3 API.
-pub fn unexpected_response(error: impl std::fmt::Display) -> io::Error {
+pub(crate) fn unexpected_response(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("unexpected answer: {error}"))
 }

@@ -38,7 +38,7 @@ const PERMANENT_CODES: [&str; 5] =
     ["NoSuchUpload", "InvalidPart", "InvalidPartOrder", "EntityTooSmall", "AccessDenied"];
 
 /// Codes with which a policy, or a lock of Cloudflare R2 or Google Cloud Storage, forbids a request.
-pub const REFUSAL_CODES: [&str; 4] =
+pub(crate) const REFUSAL_CODES: [&str; 4] =
     ["AccessDenied", "ObjectLockedByBucketPolicy", "RetentionPolicyNotMet", "ObjectUnderActiveHold"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub enum FailureKind {
 
 impl FailureKind {
     /// Classifies an error response. S3 reports an error with status 200 if it had already sent the status.
-    pub fn of_response(status: u16, code: &str) -> FailureKind {
+    pub(crate) fn of_response(status: u16, code: &str) -> FailureKind {
         match status {
             _ if PERMANENT_CODES.contains(&code) => FailureKind::Permanent,
             _ if THROTTLING_CODES.contains(&code) => FailureKind::Throttled,
@@ -90,7 +90,7 @@ impl From<Failure> for io::Error {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct RetryPolicy {
+pub(crate) struct RetryPolicy {
     pub attempts_max: u32,
     /// The longest pause before the second attempt.
     pub first_pause: Duration,
@@ -109,7 +109,7 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    pub fn at_most(self, attempts: u32) -> RetryPolicy {
+    pub(crate) fn at_most(self, attempts: u32) -> RetryPolicy {
         RetryPolicy { attempts_max: self.attempts_max.min(attempts), ..self }
     }
 
@@ -130,14 +130,14 @@ impl RetryPolicy {
 
 /// Counts the failures of one request.
 #[derive(Default)]
-pub struct Backoff {
+pub(crate) struct Backoff {
     attempts: u32,
     first_failure: Option<Instant>,
 }
 
 impl Backoff {
     /// Sleeps until the next attempt is due, or returns the failure if there will be no further attempt.
-    pub fn wait(&mut self, policy: RetryPolicy, mut failure: Failure) -> Result<(), Failure> {
+    pub(crate) fn wait(&mut self, policy: RetryPolicy, mut failure: Failure) -> Result<(), Failure> {
         self.attempts += 1;
         let elapsed = self.first_failure.get_or_insert_with(Instant::now).elapsed();
         let jitter = f64::from(dkc_platform::random::unique_u64() as u8) / f64::from(u8::MAX);

@@ -6,14 +6,14 @@
 const FRACTION_DIGITS_MAX: usize = 20;
 
 /// A non-negative number with an optional decimal point.
-pub struct Decimal<'a> {
+pub(crate) struct Decimal<'a> {
     integer: &'a str,
     fraction: &'a str,
 }
 
 impl<'a> Decimal<'a> {
     /// Accepts `2`, `1.5`, `.5` and `2.`, each with an optional `+`.
-    pub fn parse(text: &'a str) -> Option<Decimal<'a>> {
+    pub(crate) fn parse(text: &'a str) -> Option<Decimal<'a>> {
         let text = text.strip_prefix('+').unwrap_or(text);
         let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
         let is_digits = integer.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
@@ -22,7 +22,7 @@ impl<'a> Decimal<'a> {
     }
 
     /// Returns the product rounded down and whether it is exact, or `None` on overflow.
-    pub fn times(&self, factor: u128) -> Option<(u128, bool)> {
+    pub(crate) fn times(&self, factor: u128) -> Option<(u128, bool)> {
         let kept = &self.fraction[..self.fraction.len().min(FRACTION_DIGITS_MAX)];
         let scale = 10_u128.pow(kept.len() as u32);
         let part = value_of(kept)?.checked_mul(factor)?;

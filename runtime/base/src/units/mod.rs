@@ -38,7 +38,7 @@ pub fn parse_size(text: &str) -> Result<u64, UnitError> {
 }
 
 /// Parses a time such as `500ms`, `1.5h` or `1m 30s`. A plain number counts multiples of `plain_unit`.
-pub fn parse_time(text: &str, plain_unit: Duration) -> Result<Duration, UnitError> {
+pub(crate) fn parse_time(text: &str, plain_unit: Duration) -> Result<Duration, UnitError> {
     time::parse(text, plain_unit).map_err(|error| match error {
         UnitError::NotATime if size::parse(text).is_ok() => UnitError::SizeForTime,
         error => error,

@@ -13,7 +13,7 @@ const PRINTED_UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
 const DECIMAL_UNITS: [(u64, &str); 4] =
     [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
 
-pub fn parse(text: &str) -> Result<u64, UnitError> {
+pub(crate) fn parse(text: &str) -> Result<u64, UnitError> {
     match parse_rounded(text)? {
         (bytes, false) => Ok(bytes),
         (_, true) => Err(UnitError::Fraction("bytes, or a unit as in 1.5GiB")),
@@ -56,7 +56,7 @@ pub fn format_size(bytes: u64) -> String {
 }
 
 /// Formats the exact size as one word, in the largest binary or decimal unit that divides it.
-pub fn spell(bytes: u64) -> String {
+pub(crate) fn spell(bytes: u64) -> String {
     let power = (bytes.trailing_zeros() as usize / 10).min(PRINTED_UNITS.len() - 1);
     let binary = (1_u64 << (10 * power), PRINTED_UNITS[power]);
     let decimal = DECIMAL_UNITS.into_iter().find(|(size, _)| *size > binary.0 && bytes.is_multiple_of(*size));

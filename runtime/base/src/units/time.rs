@@ -27,7 +27,7 @@ const UNITS: [(&[&str], u128); 10] = [
     (&["y", "yr", "yrs", "year", "years"], 31_557_600 * SECOND_NS),
 ];
 
-pub fn parse(text: &str, plain_unit: Duration) -> Result<Duration, UnitError> {
+pub(crate) fn parse(text: &str, plain_unit: Duration) -> Result<Duration, UnitError> {
     let text = text.trim();
     let ns = match Decimal::parse(text) {
         Some(number) => nanoseconds(&number, plain_unit.as_nanos())?,
@@ -71,7 +71,7 @@ fn nanoseconds(number: &Decimal, unit_ns: u128) -> Result<u128, UnitError> {
 }
 
 /// Formats the exact time as one word, in the largest unit up to days that divides it.
-pub fn spell(ms: u128) -> String {
+pub(crate) fn spell(ms: u128) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     let (unit_ms, name) =
         units.into_iter().find(|(unit_ms, _)| ms.is_multiple_of(*unit_ms)).unwrap_or((1, "ms"));

@@ -30,8 +30,8 @@ pub use emulation::Emulation;
 pub use hold::FormatHold;
 pub use pair::{DATABASES, Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
-    Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy,
-    RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch, THREADS_MAX,
+    Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, Range, ReadPolicy, RetiredParameter,
+    SERVICEOUT_AFTER_MIN_MS, Switch, THREADS_MAX,
 };
 pub use parse::BadConfig;
 pub use password::{PasswordHash, password_text};
@@ -172,9 +172,6 @@ impl From<&Node> for ServerEntry {
 /// server and `<root>/<cluster>-slave<id>` for a slave. Programs are installed as `<root>/bin/<first 16 hex
 /// digits of sha256>/dkc`, and `<node dir>/dkcd` links to the one in use.
 pub mod layout {
-    /// The file that marks the root directory as managed by dkc. dkc never removes a directory that lacks its
-    /// marker file.
-    pub const ROOT_MARKER: &str = ".dkc-root";
     /// The file that marks a node's directory. It contains one line with the node's UUID.
     pub const NODE_MARKER: &str = ".dkc-node";
     /// The directory in the root that has one subdirectory for each program that a node on this host uses.

@@ -87,7 +87,7 @@ pub struct RetiredParameter {
 
 /// The retired parameters. The value of `cache_bytes` is not carried over, because it sized a single cache
 /// and would be far too small as the whole memory budget.
-pub const RETIRED: [RetiredParameter; 1] =
+pub(crate) const RETIRED: [RetiredParameter; 1] =
     [RetiredParameter { name: "cache_bytes", instead: "memory_bytes" }];
 
 /// The moment at which a changed parameter takes effect.
@@ -111,7 +111,7 @@ pub struct MetricsAccess {
 }
 
 /// The value that leaves a text parameter unset.
-pub const NONE: &str = "none";
+pub(crate) const NONE: &str = "none";
 /// The log levels, from least to most verbose.
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The upper bound of the parameters that delay a node's start or restart. It exists because the shell's
@@ -172,10 +172,10 @@ fn next_value<'de, M: MapAccess<'de>, T: Deserialize<'de> + ValueKind>(
 mod effect {
     use super::{Change, Readers};
 
-    pub const Dynamic: (Change, Readers) = (Change::Dynamic, Readers::All);
-    pub const RestartNeeded: (Change, Readers) = (Change::RestartNeeded, Readers::All);
-    pub const ServerRestart: (Change, Readers) = (Change::RestartNeeded, Readers::Servers);
-    pub const SlaveRestart: (Change, Readers) = (Change::RestartNeeded, Readers::Slaves);
+    pub(crate) const Dynamic: (Change, Readers) = (Change::Dynamic, Readers::All);
+    pub(crate) const RestartNeeded: (Change, Readers) = (Change::RestartNeeded, Readers::All);
+    pub(crate) const ServerRestart: (Change, Readers) = (Change::RestartNeeded, Readers::Servers);
+    pub(crate) const SlaveRestart: (Change, Readers) = (Change::RestartNeeded, Readers::Slaves);
 }
 
 macro_rules! parameters {

@@ -129,7 +129,7 @@ macro_rules! choice {
 
         impl $name {
             /// All accepted words.
-            pub const WORDS: &'static [&'static str] = &[$($word),+];
+            pub(crate) const WORDS: &'static [&'static str] = &[$($word),+];
         }
 
         impl $crate::config::setting::ValueKind for $name {

@@ -123,7 +123,7 @@ fn a_retired_parameter_is_read_with_a_warning_and_not_written() {
     let [warning] = &config.warnings()[..] else { panic!("{:?}", config.warnings()) };
     assert!(warning.contains("cache_bytes") && warning.contains("memory_bytes"), "{warning}");
     assert_eq!(config.to_yaml(), SERVER);
-    for retired in &RETIRED {
+    for retired in &super::parameters::RETIRED {
         assert!(Parameter::named(retired.name).is_none() && Parameter::named(retired.instead).is_some());
         let typed = BTreeMap::from([(retired.name.to_owned(), Setting::Number(16_777_216))]);
         let reason = Parameters::with_overrides(&typed).unwrap_err();

@@ -41,7 +41,7 @@ pub use text::{BadLineage, FORMAT_VERSION};
 
 /// The number of its own runs (starts) that a server keeps. If another server remembers an older run, only
 /// the log position is compared.
-pub const RUNS_MAX: usize = 32;
+pub(crate) const RUNS_MAX: usize = 32;
 
 /// A position in a server's log, which all its Raft groups share. It only grows, even when entries are
 /// truncated or purged.

@@ -15,7 +15,7 @@ mod tests;
 mod text;
 
 pub use command::{BadControlWord, ControlWord};
-pub use text::{all_status, dump, self_status, status_text, version};
+pub use text::{dump, self_status, status_text, version};
 
 /// A member's state in CHMPX's terms. It combines the ring map with the member's liveness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl MemberState {
     /// The table has no entry for a member that is down while it is added or while its data is copied away,
     /// because CHMPX evicts such a member. dkc keeps it, and the label NOT SAFE shows that a merge is waiting
     /// for it.
-    pub fn is_safe(&self) -> bool {
+    pub(crate) fn is_safe(&self) -> bool {
         use ActionProgress as O;
         use MemberAction as A;
         match (self.in_ring, self.is_up, self.action, self.operate) {

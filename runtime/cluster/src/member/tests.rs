@@ -267,7 +267,7 @@ No.2
 
 #[test]
 fn allstatus_shows_every_member() {
-    assert_eq!(all_status(&server()), ALL);
+    assert_eq!(text::all_status(&server()), ALL);
     let want = "\
 RING Name              = c0
 No.1
@@ -279,7 +279,7 @@ No.2
   Port                 = 8020
   Connected            = no
 ";
-    assert_eq!(all_status(&slave()), want);
+    assert_eq!(text::all_status(&slave()), want);
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn write_common_lines(block: &mut Block, status: &NodeStatus, mode: &str) {
 
 /// Renders the reply to ALLSTATUS, which describes every server as this node sees it. A slave reports only
 /// whether it is connected to each server.
-pub fn all_status(status: &NodeStatus) -> String {
+pub(crate) fn all_status(status: &NodeStatus) -> String {
     let mut block = Block::new(ALL_WIDTH);
     block.line("RING Name", &status.cluster);
     match &status.role {

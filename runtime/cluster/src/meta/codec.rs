@@ -57,7 +57,7 @@ fn page_row(number: u32) -> Vec<u8> {
 
 /// The version byte of commands, replies, and a state that uses no newer feature. Every released version
 /// stays readable.
-pub const META_FORMAT_VERSION: u8 = 1;
+pub(crate) const META_FORMAT_VERSION: u8 = 1;
 
 /// An error in decoding a value that consists of a version byte and postcard.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -15,11 +15,6 @@ use super::{MetaReply, MetaState};
 const NODES_MAX: usize = 4096;
 
 impl MetaState {
-    /// Returns whether the log may contain a `SetMaintenance`, which every member must then be able to read.
-    pub fn has_maintenance_command(&self) -> bool {
-        self.maintenance.is_some()
-    }
-
     /// Returns the nodes in maintenance, without removed servers and revoked slaves.
     pub fn nodes_in_maintenance(&self) -> Vec<NodeUuid> {
         let recorded = self.maintenance.iter().flatten().copied();

@@ -50,7 +50,7 @@ mod view;
 mod zones;
 
 pub use bootstrap::first_nodes;
-pub use codec::{BadBytes, META_FORMAT_VERSION, META_ROW, META_STATE_NEWEST};
+pub use codec::{BadBytes, META_ROW, META_STATE_NEWEST};
 pub use command::{
     HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, InitialMember, LEAVE_TEXT, MemberChange, MetaCommand, MetaRefusal,
     MetaReply, OperationId,

@@ -500,7 +500,7 @@ fn a_revocation_is_permanent_and_makes_every_server_recheck_its_connections() {
 #[test]
 fn a_state_without_revoked_identities_is_written_as_earlier_releases_read_it() {
     let mut state = bootstrapped(3);
-    assert_eq!(state.encode()[0], META_FORMAT_VERSION);
+    assert_eq!(state.encode()[0], codec::META_FORMAT_VERSION);
     state.apply(&revoke(9));
     let bytes = state.encode();
     assert_eq!((bytes[0], MetaState::decode(&bytes)), (2, Ok(state)));
@@ -636,7 +636,7 @@ mod random {
         fn garbage_is_refused_and_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _ = (MetaState::decode(&bytes), MetaCommand::decode(&bytes), MetaReply::decode(&bytes));
             let _ = MetaState::decode(&[&[2][..], &bytes].concat());
-            let with_version = [&[META_FORMAT_VERSION][..], &bytes].concat();
+            let with_version = [&[codec::META_FORMAT_VERSION][..], &bytes].concat();
             let _ = (MetaState::decode(&with_version), MetaCommand::decode(&with_version));
         }
     }

@@ -206,7 +206,7 @@ impl NewToken {
     }
 
     /// Describes the first limit that the token violates, if any.
-    pub fn flaw(&self) -> Option<String> {
+    pub(crate) fn flaw(&self) -> Option<String> {
         let bounds = |text: &str, max: usize| Some(format!("{text}; at most {max}"));
         if self.uses == 0 || self.uses > TOKEN_USES_MAX {
             return Some(format!("uses are 1 to {TOKEN_USES_MAX}"));

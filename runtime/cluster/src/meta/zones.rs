@@ -42,11 +42,6 @@ impl MetaState {
         self.zones_before.get_or_insert_default();
     }
 
-    /// Returns whether the log may contain a `SetZones`, which every member must then be able to read.
-    pub fn has_zone_command(&self) -> bool {
-        self.zones_before.is_some()
-    }
-
     pub(super) fn set_zones(&mut self, zones: &[(NodeId, Option<String>)]) -> Outcome {
         let ring = self.bootstrapped_ring()?;
         let mut before = MemberZones::new();

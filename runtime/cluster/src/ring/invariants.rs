@@ -5,7 +5,7 @@ use super::{REPLICAS_MAX, RingMap, SLOTS};
 impl RingMap {
     /// Describes the first invariant that this map violates. Returns `None` for every map that the meta group
     /// produces.
-    pub fn flaw(&self) -> Option<&'static str> {
+    pub(crate) fn flaw(&self) -> Option<&'static str> {
         let mut next = 0;
         for place in &self.tablets {
             if u32::from(place.first_slot.0) != next || place.last_slot < place.first_slot {

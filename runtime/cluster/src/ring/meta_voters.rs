@@ -18,7 +18,7 @@ pub fn voters_of_meta<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<Node
 
 /// Chooses the voters of the meta group like [`voters_of_meta`], but prefers the `present` voters to lower
 /// node ids.
-pub fn next_voters_of_meta<'a>(
+pub(crate) fn next_voters_of_meta<'a>(
     nodes: impl IntoIterator<Item = &'a Node>,
     present: &BTreeSet<NodeId>,
 ) -> Vec<NodeId> {

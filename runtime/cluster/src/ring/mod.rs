@@ -25,9 +25,10 @@ pub mod upstream_marks;
 pub use change::{members_after, placement_after, tablets_wanted};
 pub use difference::RingDifference;
 pub use load::{ClusterLoad, TabletLoad, is_worth_a_split};
-pub use meta_voters::{next_voters_of_meta, spread_voters_of_meta, voters_of_meta};
+pub use meta_voters::{spread_voters_of_meta, voters_of_meta};
 pub use place::{Assignment, PlaceNode, TabletAssignment, place};
-pub use slot::{companion, founding_slots, routing_part, slot_of, tablet_range, tablet_ranges};
+pub(crate) use slot::tablet_range;
+pub use slot::{companion, founding_slots, routing_part, slot_of, tablet_ranges};
 
 /// The number of slots into which keys are hashed. It can never change.
 pub const SLOTS: u32 = 16384;

@@ -65,7 +65,8 @@ impl From<&RingMap> for Assignment {
 }
 impl Assignment {
     /// Counts the replicas that must be copied to get from `previous` to this assignment.
-    pub fn moved_from(&self, previous: &Assignment) -> usize {
+    #[cfg(test)]
+    pub(crate) fn moved_from(&self, previous: &Assignment) -> usize {
         let added = |(new, old): (&TabletAssignment, &TabletAssignment)| {
             new.voters.iter().filter(|node| !old.voters.contains(node)).count()
         };

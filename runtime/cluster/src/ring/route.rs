@@ -12,7 +12,7 @@ const LINEAR_SEARCH_MAX: usize = 64;
 impl RingMap {
     /// Returns whether the tablets cover every slot exactly once, in order. Check this before routing with a
     /// map that was received from another node.
-    pub fn covers_every_slot_once(&self) -> bool {
+    pub(crate) fn covers_every_slot_once(&self) -> bool {
         let mut next = 0;
         let is_next = |place: &TabletPlace| {
             let is_next = u32::from(place.first_slot.0) == next && place.first_slot <= place.last_slot;
@@ -50,7 +50,7 @@ impl RingMap {
     }
 
     /// Returns a tablet's entry for changing its replicas. The caller must not change its slots.
-    pub fn place_of_mut(&mut self, tablet: TabletId) -> Option<&mut TabletPlace> {
+    pub(crate) fn place_of_mut(&mut self, tablet: TabletId) -> Option<&mut TabletPlace> {
         self.tablets.iter_mut().find(|place| place.tablet == tablet)
     }
 

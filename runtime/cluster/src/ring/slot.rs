@@ -72,7 +72,7 @@ pub fn companion(key: &[u8], suffix: &str) -> Option<Bytes> {
 /// Returns the first and last slot of a tablet when the slots are divided evenly among `tablets` tablets.
 ///
 /// Requires `tablet < tablets` and `1 ≤ tablets ≤ SLOTS`.
-pub fn tablet_range(tablet: TabletId, tablets: u16) -> (SlotId, SlotId) {
+pub(crate) fn tablet_range(tablet: TabletId, tablets: u16) -> (SlotId, SlotId) {
     let start_of = |n: u32| n * SLOTS / u32::from(tablets);
     let n = u32::from(tablet.0);
     (SlotId(start_of(n) as u16), SlotId((start_of(n + 1) - 1) as u16))

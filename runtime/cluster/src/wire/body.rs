@@ -47,13 +47,13 @@ pub(super) const REPLY_IS_BOUNDED: u8 = 2;
 const IS_TRACKED: u8 = 4;
 
 pub(super) mod tag {
-    pub const REPLY: u8 = 1;
-    pub const REFUSED: u8 = 2;
-    pub const NOT_LEADER: u8 = 3;
-    pub const NOT_HERE: u8 = 4;
-    pub const BUSY: u8 = 5;
-    pub const UNKNOWN: u8 = 6;
-    pub const TOO_LARGE: u8 = 7;
+    pub(crate) const REPLY: u8 = 1;
+    pub(crate) const REFUSED: u8 = 2;
+    pub(crate) const NOT_LEADER: u8 = 3;
+    pub(crate) const NOT_HERE: u8 = 4;
+    pub(crate) const BUSY: u8 = 5;
+    pub(crate) const UNKNOWN: u8 = 6;
+    pub(crate) const TOO_LARGE: u8 = 7;
 }
 
 /// An error in decoding the body of a frame.

@@ -94,7 +94,7 @@ impl Kind {
     ];
 
     /// Returns the kind with this number, or `None` if this release does not know it.
-    pub fn from_number(number: u8) -> Option<Kind> {
+    pub(crate) fn from_number(number: u8) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 }

@@ -25,7 +25,7 @@ use crate::{Key, Recache, Score};
 pub const EDIT_BYTES: usize = 256 * 1024;
 
 /// The index with which [`KeyValue`] appends to a list of unknown length. The feed never contains it.
-pub const LIST_END: u64 = u64::MAX;
+pub(crate) const LIST_END: u64 = u64::MAX;
 
 /// A message shows at most this many bytes of a key.
 const KEY_SHOWN_BYTES: usize = 200;

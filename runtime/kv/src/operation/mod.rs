@@ -17,7 +17,6 @@ pub mod geo;
 mod hash;
 mod key;
 mod list;
-mod long_names;
 mod namespace;
 mod part;
 mod per_key;

@@ -21,7 +21,7 @@ pub(crate) struct Usage<'a> {
 }
 
 impl<'a> Usage<'a> {
-    pub fn read(capability: Capability) -> Self {
+    pub(crate) fn read(capability: Capability) -> Self {
         Usage {
             is_write: false,
             may_grow: false,
@@ -33,40 +33,40 @@ impl<'a> Usage<'a> {
     }
 
     /// A write that is accepted when a quota or a disk is full, such as one that drains a queue.
-    pub fn write(capability: Capability) -> Self {
+    pub(crate) fn write(capability: Capability) -> Self {
         Usage { is_write: true, ..Usage::read(capability) }
     }
 
     /// A write that may add data.
-    pub fn grow(capability: Capability) -> Self {
+    pub(crate) fn grow(capability: Capability) -> Self {
         Usage::grow_if(true, capability)
     }
 
     /// An action that may add data if `stores` is set, and otherwise only reads.
-    pub fn grow_if(stores: bool, capability: Capability) -> Self {
+    pub(crate) fn grow_if(stores: bool, capability: Capability) -> Self {
         Usage { is_write: stores, may_grow: stores, ..Usage::read(capability) }
     }
 
     /// Marks a write that is a sequence of older actions. The leader logs only those, so the write
     /// needs its capability only in a transaction across slots, whose parts are logged as they are.
-    pub fn composed(self) -> Self {
+    pub(crate) fn composed(self) -> Self {
         Usage { is_composed: true, ..self }
     }
 
-    pub fn with_key(self, key: &'a Bytes) -> Self {
+    pub(crate) fn with_key(self, key: &'a Bytes) -> Self {
         self.with_keys(std::slice::from_ref(key))
     }
 
-    pub fn with_keys(self, keys: &'a [Bytes]) -> Self {
+    pub(crate) fn with_keys(self, keys: &'a [Bytes]) -> Self {
         Usage { keys, ..self }
     }
 
-    pub fn with_keys_and_values(self, keys_with_values: &'a [(Bytes, Bytes)]) -> Self {
+    pub(crate) fn with_keys_and_values(self, keys_with_values: &'a [(Bytes, Bytes)]) -> Self {
         Usage { keys_with_values, ..self }
     }
 
     /// Returns the keys that the action names in addition to the key of its operation.
-    pub fn other_keys(self) -> (&'a [Bytes], &'a [(Bytes, Bytes)]) {
+    pub(crate) fn other_keys(self) -> (&'a [Bytes], &'a [(Bytes, Bytes)]) {
         (self.keys, self.keys_with_values)
     }
 }

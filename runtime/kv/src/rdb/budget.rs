@@ -4,7 +4,7 @@
 use super::{BadDump, Read};
 
 /// The amounts that a decoder may still produce.
-pub struct DecodeBudget {
+pub(crate) struct DecodeBudget {
     expanded_bytes: usize,
     items: usize,
     /// Whether decoding stopped because of this limit, rather than because the payload is damaged.
@@ -12,20 +12,20 @@ pub struct DecodeBudget {
 }
 
 impl DecodeBudget {
-    pub const UNLIMITED: DecodeBudget = DecodeBudget::new(usize::MAX, usize::MAX);
+    pub(crate) const UNLIMITED: DecodeBudget = DecodeBudget::new(usize::MAX, usize::MAX);
 
-    pub const fn new(expanded_bytes: usize, items: usize) -> DecodeBudget {
+    pub(crate) const fn new(expanded_bytes: usize, items: usize) -> DecodeBudget {
         DecodeBudget { expanded_bytes, items, is_exceeded: false }
     }
 
     /// Counts a compressed text before it is decompressed.
-    pub fn count_expanded(&mut self, bytes: usize) -> Read<()> {
+    pub(crate) fn count_expanded(&mut self, bytes: usize) -> Read<()> {
         self.expanded_bytes = self.subtract(self.expanded_bytes, bytes)?;
         Ok(())
     }
 
     /// Counts strings and numbers before they are kept.
-    pub fn count_items(&mut self, items: usize) -> Read<()> {
+    pub(crate) fn count_items(&mut self, items: usize) -> Read<()> {
         self.items = self.subtract(self.items, items)?;
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! followed by a version and a checksum.
 //!
 //! dkc writes the simplest encoding of each type, which every Redis reads. [`decode`] reads all encodings up
-//! to Redis 7.0. [`decode_any`] and [`decode_bounded`] also accept payloads of later versions.
+//! to Redis 7.0. [`decode_any`] and `decode_bounded` also accept payloads of later versions.
 //!
 //! ```text
 //! payload  u8 type, the value, u16 version, u64 CRC of all before it; both little endian
@@ -21,10 +21,10 @@ mod stream;
 mod templates;
 mod write;
 
-pub use read::{decode, decode_any, decode_bounded, decode_libraries};
+pub use read::{decode, decode_any, decode_libraries};
 pub use write::{encode, encode_any, encode_libraries};
 
-/// The maximum number of strings and numbers that [`decode_bounded`] reads from one payload. A hash has two
+/// The maximum number of strings and numbers that `decode_bounded` reads from one payload. A hash has two
 /// for each field.
 pub const RESTORE_ITEMS_MAX: usize = 4 * 1024 * 1024;
 
@@ -36,31 +36,31 @@ const FOOTER_BYTES: usize = 2 + 8;
 
 /// The RDB type codes of values.
 mod kind {
-    pub const STRING: u8 = 0;
-    pub const LIST: u8 = 1;
-    pub const SET: u8 = 2;
-    pub const SORTED_SET_TEXT: u8 = 3;
-    pub const HASH: u8 = 4;
-    pub const SORTED_SET: u8 = 5;
+    pub(crate) const STRING: u8 = 0;
+    pub(crate) const LIST: u8 = 1;
+    pub(crate) const SET: u8 = 2;
+    pub(crate) const SORTED_SET_TEXT: u8 = 3;
+    pub(crate) const HASH: u8 = 4;
+    pub(crate) const SORTED_SET: u8 = 5;
     /// Written by Redis 2.4 and earlier.
-    pub const HASH_ZIPMAP: u8 = 9;
-    pub const LIST_ZIPLIST: u8 = 10;
-    pub const SET_INTSET: u8 = 11;
-    pub const SORTED_SET_ZIPLIST: u8 = 12;
-    pub const HASH_ZIPLIST: u8 = 13;
-    pub const QUICKLIST: u8 = 14;
-    pub const HASH_LISTPACK: u8 = 16;
-    pub const SORTED_SET_LISTPACK: u8 = 17;
-    pub const QUICKLIST_2: u8 = 18;
+    pub(crate) const HASH_ZIPMAP: u8 = 9;
+    pub(crate) const LIST_ZIPLIST: u8 = 10;
+    pub(crate) const SET_INTSET: u8 = 11;
+    pub(crate) const SORTED_SET_ZIPLIST: u8 = 12;
+    pub(crate) const HASH_ZIPLIST: u8 = 13;
+    pub(crate) const QUICKLIST: u8 = 14;
+    pub(crate) const HASH_LISTPACK: u8 = 16;
+    pub(crate) const SORTED_SET_LISTPACK: u8 = 17;
+    pub(crate) const QUICKLIST_2: u8 = 18;
     /// Written since Redis 7.2.
-    pub const SET_LISTPACK: u8 = 20;
-    pub const STREAM: u8 = 15;
-    pub const STREAM_2: u8 = 19;
-    pub const STREAM_3: u8 = 21;
+    pub(crate) const SET_LISTPACK: u8 = 20;
+    pub(crate) const STREAM: u8 = 15;
+    pub(crate) const STREAM_2: u8 = 19;
+    pub(crate) const STREAM_3: u8 = 21;
     /// This type and the next are written by Redis 8.6 and 8.8.
-    pub const STREAM_4: u8 = 26;
-    pub const STREAM_5: u8 = 27;
-    pub const LIBRARY: u8 = 245;
+    pub(crate) const STREAM_4: u8 = 26;
+    pub(crate) const STREAM_5: u8 = 27;
+    pub(crate) const LIBRARY: u8 = 245;
 }
 
 /// The reason why a payload is invalid.
@@ -142,7 +142,7 @@ mod tests {
     fn a_small_payload_cannot_expand_beyond_the_limits() {
         let list = |count: u8, bytes: usize| {
             let texts = compressed(b"x", bytes - 1, b"").repeat(count.into());
-            decode_bounded(&payload_of(kind::LIST, &[vec![count], texts].concat()))
+            read::decode_bounded(&payload_of(kind::LIST, &[vec![count], texts].concat()))
         };
         assert_eq!(list(2, 1000), Ok(Some(Content::List(vec![vec![b'x'; 1000].into(); 2]))));
         assert_eq!(list(1, crate::RESTORE_MAX_BYTES + 1), Ok(None));
@@ -151,11 +151,11 @@ mod tests {
         let set = |items: usize| {
             let head = [&(2 * items as u32 + 7).to_le_bytes()[..], &[0xff, 0xff, 1]].concat();
             let payload = payload_of(kind::SET_LISTPACK, &compressed(&head, 2 * items - 1, &[0xff]));
-            decode_bounded(&payload)
+            read::decode_bounded(&payload)
         };
         assert_eq!(set(3), Ok(Some(Content::Set(vec!["1".into(); 3]))));
         assert_eq!(set(RESTORE_ITEMS_MAX + 1), Ok(None));
-        assert_eq!(decode_bounded(&payload_of(kind::LIST, &[2, 0])), Err(BadDump::Content));
+        assert_eq!(read::decode_bounded(&payload_of(kind::LIST, &[2, 0])), Err(BadDump::Content));
     }
 
     fn text() -> impl Strategy<Value = Bytes> {

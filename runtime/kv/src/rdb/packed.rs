@@ -24,7 +24,7 @@ fn read_text(bytes: &Bytes, at: usize, length: usize) -> Read<Bytes> {
 }
 
 /// Decodes an intset: u32 width, u32 count, integers.
-pub fn intset(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
+pub(crate) fn intset(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
     let (width, count) = (read_unsigned(bytes, 0, 4)?, read_unsigned(bytes, 4, 4)?);
     let is_right = matches!(width, 2 | 4 | 8) && count.checked_mul(width) == bytes.len().checked_sub(8);
     if !is_right {
@@ -36,7 +36,7 @@ pub fn intset(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
 
 /// Decodes a listpack: u32 total bytes, u16 count, entries, 0xff. Each entry is followed by its length, for
 /// reading backwards.
-pub fn listpack(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
+pub(crate) fn listpack(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
     if read_unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);
     }
@@ -77,7 +77,7 @@ pub fn listpack(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>>
 }
 
 /// Encodes a listpack. Texts that are canonical integers are written as integers.
-pub fn to_listpack(all: &[Bytes]) -> Vec<u8> {
+pub(crate) fn to_listpack(all: &[Bytes]) -> Vec<u8> {
     let mut body = Vec::new();
     for text in all {
         let before = body.len();
@@ -111,7 +111,7 @@ fn trailing_length_bytes(length: usize) -> usize {
 
 /// Decodes a ziplist: u32 total bytes, u32 offset of the last entry, u16 count, entries, 0xff. Each entry
 /// begins with the length of the previous entry.
-pub fn ziplist(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
+pub(crate) fn ziplist(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> {
     if read_unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);
     }
@@ -157,7 +157,7 @@ pub fn ziplist(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<Bytes>> 
 
 /// Decodes a zipmap: u8 count, fields with their values, 0xff. A value's length is followed by the number of
 /// unused bytes after the value.
-pub fn zipmap(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<(Bytes, Bytes)>> {
+pub(crate) fn zipmap(bytes: &Bytes, allowance: &mut DecodeBudget) -> Read<Vec<(Bytes, Bytes)>> {
     // Returns a length and the position after it.
     let length = |at: usize| match read_unsigned(bytes, at, 1)? {
         0xff => Err(BadDump::Content),

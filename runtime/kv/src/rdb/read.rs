@@ -25,12 +25,12 @@ pub fn decode_any(payload: &Bytes) -> Read<Content> {
 
 /// Like [`decode_any`], but for a payload that a client sent. Returns `None` if the uncompressed value is
 /// larger than [`RESTORE_MAX_BYTES`], or has more than [`RESTORE_ITEMS_MAX`] strings and numbers.
-pub fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
+pub(crate) fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
     Ok(read_bounded(payload, |from| read_content(from).map(ValuePart::from))?.map(|part| part.content))
 }
 
 /// Runs a decoder within the limits of [`decode_bounded`].
-pub fn read_bounded(
+pub(crate) fn read_bounded(
     payload: &[u8],
     read: impl FnOnce(&mut Source<'_>) -> Read<ValuePart>,
 ) -> Read<Option<ValuePart>> {
@@ -53,7 +53,7 @@ pub fn decode_libraries(payload: &[u8]) -> Read<Vec<Bytes>> {
     if body.is_empty() { Ok(all) } else { Err(BadDump::Content) }
 }
 
-pub fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
+pub(crate) fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
     let length = payload.len().checked_sub(FOOTER_BYTES).ok_or(BadDump::Footer)?;
     let (body, footer) = payload.split_at(length);
     let version = u16::from_le_bytes([footer[0], footer[1]]);
@@ -75,11 +75,11 @@ fn read_content(from: &mut Source<'_>) -> Read<Content> {
     if is_empty(&content) || from.byte().is_ok() { Err(BadDump::Content) } else { Ok(content) }
 }
 
-pub fn is_empty(content: &Content) -> bool {
+pub(crate) fn is_empty(content: &Content) -> bool {
     !matches!(content, Content::Stream(_)) && content.names_and_values().len() == 0
 }
 
-pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
+pub(crate) fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
     if kind == kind::STRING {
         return Ok(Content::String(from.text()?));
     }

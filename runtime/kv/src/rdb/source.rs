@@ -17,7 +17,7 @@ const EXPANSION_MAX: usize = 512;
 const RESERVE_MAX_BYTES: usize = 64 * 1024;
 
 /// A reader of RDB primitives that tracks its offset and checksum.
-pub struct Source<'r> {
+pub(crate) struct Source<'r> {
     from: &'r mut dyn io::Read,
     /// The number of bytes read so far.
     pub at: u64,
@@ -35,12 +35,12 @@ enum Length {
 }
 
 impl<'r> Source<'r> {
-    pub fn new(from: &'r mut dyn io::Read) -> Source<'r> {
+    pub(crate) fn new(from: &'r mut dyn io::Read) -> Source<'r> {
         Source { from, at: 0, crc: 0, failure: None, allowance: DecodeBudget::UNLIMITED }
     }
 
     /// Returns the bytes that have not been read yet.
-    pub fn rest(&mut self) -> &mut dyn io::Read {
+    pub(crate) fn rest(&mut self) -> &mut dyn io::Read {
         self.from
     }
 
@@ -62,26 +62,26 @@ impl<'r> Source<'r> {
         Ok(bytes.into())
     }
 
-    pub fn byte(&mut self) -> Read<u8> {
+    pub(crate) fn byte(&mut self) -> Read<u8> {
         self.array().map(|[byte]| byte)
     }
 
-    pub fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
         let mut bytes = [0; N];
         let read = self.from.read_exact(&mut bytes);
         self.record_read(read, &bytes).map(|()| bytes)
     }
 
-    pub fn time_ms(&mut self) -> Read<u64> {
+    pub(crate) fn time_ms(&mut self) -> Read<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
     /// Reads a number that is encoded like a length.
-    pub fn number(&mut self) -> Read<u64> {
+    pub(crate) fn number(&mut self) -> Read<u64> {
         self.length().map(|number| number as u64)
     }
 
-    pub fn skip_numbers(&mut self, count: usize) -> Read<()> {
+    pub(crate) fn skip_numbers(&mut self, count: usize) -> Read<()> {
         (0..count).try_for_each(|_| self.length().map(drop))
     }
 
@@ -97,14 +97,14 @@ impl<'r> Source<'r> {
         })
     }
 
-    pub fn length(&mut self) -> Read<usize> {
+    pub(crate) fn length(&mut self) -> Read<usize> {
         match self.any_length()? {
             Length::Plain(length) => usize::try_from(length).map_err(|_| BadDump::Content),
             Length::Special(_) => Err(BadDump::Content),
         }
     }
 
-    pub fn text(&mut self) -> Read<Bytes> {
+    pub(crate) fn text(&mut self) -> Read<Bytes> {
         self.allowance.count_items(1)?;
         let number = match self.any_length()? {
             Length::Plain(length) => {
@@ -129,19 +129,19 @@ impl<'r> Source<'r> {
     }
 
     /// Reads a text that holds a packed collection, and returns its elements.
-    pub fn read_packed<T>(&mut self, unpack: fn(&Bytes, &mut DecodeBudget) -> Read<T>) -> Read<T> {
+    pub(crate) fn read_packed<T>(&mut self, unpack: fn(&Bytes, &mut DecodeBudget) -> Read<T>) -> Read<T> {
         unpack(&self.text()?, &mut self.allowance)
     }
 
     /// Reads a count, followed by that many groups of `width` texts.
-    pub fn texts(&mut self, width: usize) -> Read<Vec<Bytes>> {
+    pub(crate) fn texts(&mut self, width: usize) -> Read<Vec<Bytes>> {
         let count = self.length()?.checked_mul(width).ok_or(BadDump::Content)?;
         // The count is untrusted, so the vector grows only as texts are read. Each text consumes at least one
         // byte.
         (0..count).map(|_| self.text()).collect()
     }
 
-    pub fn score(&mut self, is_binary: bool) -> Read<Score> {
+    pub(crate) fn score(&mut self, is_binary: bool) -> Read<Score> {
         let score = if is_binary {
             f64::from_le_bytes(self.array()?)
         } else {

@@ -29,7 +29,7 @@ fn raw_id(bytes: [u8; 16]) -> StreamId {
     StreamId::of_number(u128::from_be_bytes(bytes))
 }
 
-pub fn read(kind: u8, from: &mut Source<'_>) -> Read<Parts> {
+pub(crate) fn read(kind: u8, from: &mut Source<'_>) -> Read<Parts> {
     let mut parts = Parts::new();
     for _ in 0..from.length()? {
         let first = raw_id(from.text()?[..].try_into().map_err(|_| BadDump::Content)?);

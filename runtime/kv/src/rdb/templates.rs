@@ -21,23 +21,23 @@ use super::{BadDump, Read};
 use crate::number::parse_exact;
 use crate::operation::Content;
 
-pub const OPCODE: u8 = 242;
-pub const LISTPACK: u8 = 29;
+pub(crate) const OPCODE: u8 = 242;
+pub(crate) const LISTPACK: u8 = 29;
 const LISTPACK_REFERENCE: u8 = 30;
 const ARRAY: u8 = 31;
-pub const ARRAY_REFERENCE: u8 = 32;
+pub(crate) const ARRAY_REFERENCE: u8 = 32;
 
 /// The field names of each template that a file has defined so far.
 #[derive(Default)]
-pub struct Templates(BTreeMap<u64, Vec<Bytes>>);
+pub(crate) struct Templates(BTreeMap<u64, Vec<Bytes>>);
 
 impl Templates {
-    pub fn read_definition(&mut self, from: &mut Source<'_>) -> Read<()> {
+    pub(crate) fn read_definition(&mut self, from: &mut Source<'_>) -> Read<()> {
         self.0.insert(from.number()?, from.texts(1)?);
         Ok(())
     }
 
-    pub fn read_hash(&self, kind: u8, from: &mut Source<'_>) -> Read<Content> {
+    pub(crate) fn read_hash(&self, kind: u8, from: &mut Source<'_>) -> Read<Content> {
         let known = |id: u64| self.0.get(&id).cloned().ok_or(BadDump::Content);
         let own = if matches!(kind, LISTPACK | ARRAY) { Some(read_fields(from)?) } else { None };
         let (fields, values) = if matches!(kind, LISTPACK | LISTPACK_REFERENCE) {

@@ -27,7 +27,7 @@ fn encode_as(content: &Content, version: u16) -> Bytes {
 }
 
 /// Appends the type code of a value, and the value.
-pub fn put_content(content: &Content, out: &mut BytesMut) {
+pub(crate) fn put_content(content: &Content, out: &mut BytesMut) {
     match content {
         Content::String(text) => {
             out.put_u8(kind::STRING);
@@ -146,7 +146,7 @@ fn put_stream_node(id: StreamId, fields: &[Bytes], out: &mut BytesMut) {
 }
 
 /// Appends the version and the checksum.
-pub fn with_footer(mut out: BytesMut, version: u16) -> Bytes {
+pub(crate) fn with_footer(mut out: BytesMut, version: u16) -> Bytes {
     out.put_u16_le(version);
     let crc = crc64(0, &out);
     out.put_u64_le(crc);
@@ -159,12 +159,12 @@ fn put_texts(kind: u8, all: &[Bytes], out: &mut BytesMut) {
     all.iter().for_each(|text| put_text(text, out));
 }
 
-pub fn put_text(text: &[u8], out: &mut BytesMut) {
+pub(crate) fn put_text(text: &[u8], out: &mut BytesMut) {
     put_length(text.len(), out);
     out.put_slice(text);
 }
 
-pub fn put_length(length: usize, out: &mut BytesMut) {
+pub(crate) fn put_length(length: usize, out: &mut BytesMut) {
     match length {
         0..0x40 => out.put_u8(length as u8),
         0x40..0x4000 => out.put_u16(length as u16 | 0x4000),

@@ -11,21 +11,21 @@
 
 /// The first bytes of every segment.
 const MAGIC: [u8; 8] = *b"dkcdlog\n";
-pub const FORMAT_VERSION: u16 = dkc_cluster::versions::LOG_FORMAT as u16;
+pub(crate) const FORMAT_VERSION: u16 = dkc_cluster::versions::LOG_FORMAT as u16;
 /// The header has a page to itself, so that writing records never rewrites it.
-pub const HEADER_BYTES: usize = 4096;
+pub(crate) const HEADER_BYTES: usize = 4096;
 const HEADER_USED_BYTES: usize = 40;
 /// The size of a record's header. Its fields, with their sizes in bytes, are: checksum (4), payload length
 /// (4), low half of the segment's generation (4), start offset of the round (4), index (8), group (2), kind
 /// (1) and zeros (5).
-pub const RECORD_HEADER_BYTES: usize = 32;
+pub(crate) const RECORD_HEADER_BYTES: usize = 32;
 /// The alignment of records, which limits the offsets that recovery must search for surviving records.
 const ALIGN_BYTES: usize = 8;
 /// The space that every segment reserves for its last record, the seal.
-pub const SEAL_BYTES: usize = RECORD_HEADER_BYTES;
+pub(crate) const SEAL_BYTES: usize = RECORD_HEADER_BYTES;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SegmentHeader {
+pub(crate) struct SegmentHeader {
     /// The segment's sequence number in the log.
     pub generation: u64,
     /// A random number that changes each time the file is reused.
@@ -34,14 +34,14 @@ pub struct SegmentHeader {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum BadHeader {
+pub(crate) enum BadHeader {
     Damaged(&'static str),
     Version(u16),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum RecordKind {
+pub(crate) enum RecordKind {
     /// A log entry. It also truncates all existing entries from its index on.
     Entry = 1,
     /// A copy of a live entry from a segment that is about to be retired. It truncates nothing.
@@ -72,7 +72,7 @@ impl RecordKind {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LogRecord<'a> {
+pub(crate) struct LogRecord<'a> {
     pub kind: RecordKind,
     pub group: u16,
     pub index: u64,
@@ -82,11 +82,11 @@ pub struct LogRecord<'a> {
 }
 
 /// Returns the size on disk of a record with this payload length, including header and padding.
-pub fn record_bytes(payload_length: usize) -> usize {
+pub(crate) fn record_bytes(payload_length: usize) -> usize {
     (RECORD_HEADER_BYTES + payload_length).next_multiple_of(ALIGN_BYTES)
 }
 
-pub fn encode_header(header: &SegmentHeader) -> [u8; HEADER_BYTES] {
+pub(crate) fn encode_header(header: &SegmentHeader) -> [u8; HEADER_BYTES] {
     let mut page = [0; HEADER_BYTES];
     page[0..8].copy_from_slice(&MAGIC);
     page[8..10].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
@@ -100,7 +100,7 @@ pub fn encode_header(header: &SegmentHeader) -> [u8; HEADER_BYTES] {
 
 /// Decodes a segment header. The version is checked before the checksum, because a later format may place its
 /// checksum elsewhere.
-pub fn decode_header(page: &[u8]) -> Result<SegmentHeader, BadHeader> {
+pub(crate) fn decode_header(page: &[u8]) -> Result<SegmentHeader, BadHeader> {
     if page.len() < HEADER_BYTES {
         return Err(BadHeader::Damaged("the file is shorter than a header"));
     }
@@ -122,7 +122,7 @@ pub fn decode_header(page: &[u8]) -> Result<SegmentHeader, BadHeader> {
 }
 
 /// Appends the record to `buffer`. `offset` is the record's position in the segment.
-pub fn encode(buffer: &mut Vec<u8>, segment: &SegmentHeader, offset: u32, record: &LogRecord<'_>) {
+pub(crate) fn encode(buffer: &mut Vec<u8>, segment: &SegmentHeader, offset: u32, record: &LogRecord<'_>) {
     let start = buffer.len();
     encode_record_header(buffer, segment, offset, record);
     buffer.extend_from_slice(record.payload);
@@ -130,7 +130,7 @@ pub fn encode(buffer: &mut Vec<u8>, segment: &SegmentHeader, offset: u32, record
 }
 
 /// Like [`encode`], but leaves out the payload and the padding.
-pub fn encode_record_header(
+pub(crate) fn encode_record_header(
     buffer: &mut Vec<u8>,
     segment: &SegmentHeader,
     offset: u32,
@@ -151,7 +151,7 @@ pub fn encode_record_header(
 
 /// Decodes the record at the start of `bytes`, which is at `offset` in the segment. Returns `None` if there
 /// is no valid record.
-pub fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader, offset: u32) -> Option<LogRecord<'a>> {
+pub(crate) fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader, offset: u32) -> Option<LogRecord<'a>> {
     let header = bytes.get(..RECORD_HEADER_BYTES)?;
     if u32_at(header, 8) != segment.generation as u32 {
         return None;
@@ -172,7 +172,7 @@ pub fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader, offset: u32) -> Opti
 
 /// How a segment's sequence of valid records ends.
 #[derive(Debug, PartialEq, Eq)]
-pub enum SegmentEnd {
+pub(crate) enum SegmentEnd {
     /// The last record is a seal, so the log continues in the next segment.
     Sealed,
     /// The records end at offset `at`. `has_leftovers` is true if intact records of a torn round follow.
@@ -183,7 +183,7 @@ pub enum SegmentEnd {
 }
 
 /// Visits the valid records of a segment in order, except the seal, and returns how they end.
-pub fn scan<E>(
+pub(crate) fn scan<E>(
     bytes: &[u8],
     segment: &SegmentHeader,
     mut visit: impl FnMut(u32, LogRecord<'_>) -> Result<(), E>,

@@ -42,7 +42,7 @@ pub(super) struct Tail {
 
 impl Tail {
     /// Returns the state after a restart, when every entry is on disk and no payload is in memory.
-    pub fn recovered(group_index: &RecordIndex) -> Tail {
+    pub(crate) fn recovered(group_index: &RecordIndex) -> Tail {
         let next = group_index.first + group_index.positions.len() as u64;
         Tail {
             vote: group_index.vote.clone(),
@@ -58,7 +58,7 @@ impl Tail {
     }
 
     /// Clears the state, because the group has left this server.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         free(self.payloads.len(), std::mem::take(&mut self.payloads));
         *self = Tail { truncations: self.truncations + 1, ..Tail::default() };
     }
@@ -67,11 +67,11 @@ impl Tail {
         self.first + self.payloads.len() as u64
     }
 
-    pub fn purged_to(&self) -> Option<u64> {
+    pub(crate) fn purged_to(&self) -> Option<u64> {
         self.purged.as_ref().map(|(index, _)| *index)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.payloads.is_empty() && self.vote.is_none() && self.purged.is_none() && self.committed.is_none()
     }
 
@@ -84,7 +84,7 @@ impl Tail {
         }
     }
 
-    pub fn append(&mut self, entries: &[(u64, Bytes)]) -> Result<(), String> {
+    pub(crate) fn append(&mut self, entries: &[(u64, Bytes)]) -> Result<(), String> {
         let mut expected = self.next_index();
         for (index, _) in entries {
             if expected.is_some_and(|want| want != *index) {
@@ -106,7 +106,7 @@ impl Tail {
         Ok(())
     }
 
-    pub fn truncate_from(&mut self, index: u64) {
+    pub(crate) fn truncate_from(&mut self, index: u64) {
         self.truncations += 1;
         while !self.payloads.is_empty() && self.next() > index {
             self.cached_bytes -= self.payloads.pop_back().flatten().map_or(0, |p| p.len());
@@ -131,7 +131,7 @@ impl Tail {
         );
     }
 
-    pub fn purge_to(&mut self, index: u64, marker: Bytes) {
+    pub(crate) fn purge_to(&mut self, index: u64, marker: Bytes) {
         let count = (index.saturating_add(1).saturating_sub(self.first) as usize).min(self.payloads.len());
         let cached: Vec<Bytes> = self.payloads.drain(..count).flatten().collect();
         self.cached_bytes -= cached.iter().map(Bytes::len).sum::<usize>();
@@ -150,7 +150,7 @@ impl Tail {
 
     /// Records that the writer has written all entries up to `index`, unless the log was truncated since they
     /// were queued. Then releases the oldest written payloads until at most `cache_bytes` remain.
-    pub fn written(&mut self, truncations: u64, index: u64, cache_bytes: usize) {
+    pub(crate) fn written(&mut self, truncations: u64, index: u64, cache_bytes: usize) {
         if truncations == self.truncations {
             self.written_below = self.written_below.max(index + 1).min(self.next());
         }
@@ -163,7 +163,7 @@ impl Tail {
     }
 
     /// Returns the first `count_max` existing entries in `range`, each with its payload if that is in memory.
-    pub fn read(&self, range: Range<u64>, count_max: usize) -> Vec<(u64, Option<Bytes>)> {
+    pub(crate) fn read(&self, range: Range<u64>, count_max: usize) -> Vec<(u64, Option<Bytes>)> {
         let (from, to) = (range.start.max(self.first), range.end.min(self.next()));
         (from..to)
             .take(count_max)
@@ -171,7 +171,7 @@ impl Tail {
             .collect()
     }
 
-    pub fn state(&self) -> GroupState {
+    pub(crate) fn state(&self) -> GroupState {
         let last = self.next().checked_sub(1).filter(|_| !self.payloads.is_empty());
         GroupState {
             vote: self.vote.clone(),
@@ -194,15 +194,15 @@ pub(super) struct RecordIndex {
 }
 
 impl RecordIndex {
-    pub fn new(first: u64, positions: VecDeque<RecordPosition>) -> RecordIndex {
+    pub(crate) fn new(first: u64, positions: VecDeque<RecordPosition>) -> RecordIndex {
         RecordIndex { first, positions, ..RecordIndex::default() }
     }
 
-    pub fn first(&self) -> Option<u64> {
+    pub(crate) fn first(&self) -> Option<u64> {
         (!self.positions.is_empty()).then_some(self.first)
     }
 
-    pub fn push(&mut self, index: u64, position: RecordPosition) {
+    pub(crate) fn push(&mut self, index: u64, position: RecordPosition) {
         if self.positions.is_empty() {
             self.first = index;
         }
@@ -214,28 +214,28 @@ impl RecordIndex {
         self.positions.push_back(position);
     }
 
-    pub fn position(&self, index: u64) -> Option<RecordPosition> {
+    pub(crate) fn position(&self, index: u64) -> Option<RecordPosition> {
         index.checked_sub(self.first).and_then(|at| self.positions.get(at as usize)).copied()
     }
 
-    pub fn set_position(&mut self, index: u64, position: RecordPosition) {
+    pub(crate) fn set_position(&mut self, index: u64, position: RecordPosition) {
         if let Some(slot) = index.checked_sub(self.first).and_then(|at| self.positions.get_mut(at as usize)) {
             *slot = position;
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (u64, RecordPosition)> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, RecordPosition)> + '_ {
         self.positions.iter().enumerate().map(|(at, position)| (self.first + at as u64, *position))
     }
 
     /// Removes the entries from `index` on, and returns their positions.
-    pub fn truncate_from(&mut self, index: u64) -> VecDeque<RecordPosition> {
+    pub(crate) fn truncate_from(&mut self, index: u64) -> VecDeque<RecordPosition> {
         let keep = (index.saturating_sub(self.first) as usize).min(self.positions.len());
         self.positions.split_off(keep)
     }
 
     /// Removes the entries up to and including `index`, and returns their positions.
-    pub fn purge_to(&mut self, index: u64) -> VecDeque<RecordPosition> {
+    pub(crate) fn purge_to(&mut self, index: u64) -> VecDeque<RecordPosition> {
         let gone = (index.saturating_add(1).saturating_sub(self.first) as usize).min(self.positions.len());
         let rest = self.positions.split_off(gone);
         self.first += gone as u64;

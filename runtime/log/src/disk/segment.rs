@@ -83,7 +83,7 @@ pub(super) struct SegmentFile {
 }
 
 impl SegmentFile {
-    pub fn open(path: &Path) -> Result<SegmentFile, LogError> {
+    pub(crate) fn open(path: &Path) -> Result<SegmentFile, LogError> {
         let file =
             OpenOptions::new().read(true).write(true).open(path).map_err(LogError::io("open", path))?;
         let (header, length) = read_header(&file, path)?;
@@ -95,27 +95,27 @@ impl SegmentFile {
     }
 
     /// Reads the whole file into `bytes`, reusing that buffer's memory.
-    pub fn read_all(&self, bytes: &mut Vec<u8>) -> io::Result<()> {
+    pub(crate) fn read_all(&self, bytes: &mut Vec<u8>) -> io::Result<()> {
         bytes.resize(self.header.segment_bytes as usize, 0);
         self.file.read_exact_at(bytes, 0)
     }
 
-    pub fn read_at(&self, offset: u32, length: usize) -> io::Result<Vec<u8>> {
+    pub(crate) fn read_at(&self, offset: u32, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length];
         self.file.read_exact_at(&mut bytes, u64::from(offset))?;
         Ok(bytes)
     }
 
-    pub fn write_at(&self, bytes: &[u8], offset: u32) -> io::Result<()> {
+    pub(crate) fn write_at(&self, bytes: &[u8], offset: u32) -> io::Result<()> {
         self.file.write_all_at(bytes, u64::from(offset))
     }
 
-    pub fn sync(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }
 
     /// Writes zeros from `offset` to the end, so that the remains of a torn round are never read as records.
-    pub fn clear_from(&self, offset: u32) -> io::Result<()> {
+    pub(crate) fn clear_from(&self, offset: u32) -> io::Result<()> {
         fill_with_zeros(&self.file, u64::from(offset), self.header.segment_bytes, || Ok(()))?;
         self.file.sync_data()
     }
@@ -174,7 +174,7 @@ struct PoolState {
 impl SegmentPool {
     /// Lists the directory, and removes unfinished files and spares that are surplus or have the wrong size.
     /// Returns the pool of spares, and the segments in order of generation.
-    pub fn open(
+    pub(crate) fn open(
         directory: &Path,
         segment_bytes: u64,
     ) -> Result<(SegmentPool, Vec<(u64, PathBuf)>), LogError> {
@@ -209,12 +209,12 @@ impl SegmentPool {
     }
 
     /// Returns the size of future segments.
-    pub fn segment_bytes(&self) -> u64 {
+    pub(crate) fn segment_bytes(&self) -> u64 {
         self.segment_bytes.load(Ordering::Relaxed)
     }
 
     /// Sets the size of future segments, and deletes the spares if the size changes.
-    pub fn set_segment_bytes(&self, bytes: u64) {
+    pub(crate) fn set_segment_bytes(&self, bytes: u64) {
         let bytes = segment_bytes_for_disk(bytes, disk_bytes(&self.directory));
         let mut state = self.state.lock();
         if self.segment_bytes.swap(bytes, Ordering::Relaxed) != bytes {
@@ -224,16 +224,16 @@ impl SegmentPool {
         self.changed.notify_all();
     }
 
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         self.state.lock().problem.clone()
     }
 
-    pub fn set_problem(&self, problem: Option<String>) {
+    pub(crate) fn set_problem(&self, problem: Option<String>) {
         self.state.lock().problem = problem;
     }
 
     /// Asks the filler thread to prepare a spare before it is needed.
-    pub fn want_spare(&self) {
+    pub(crate) fn want_spare(&self) {
         let mut state = self.state.lock();
         if !state.is_spare_wanted && state.spares.is_empty() {
             state.is_spare_wanted = true;
@@ -242,7 +242,7 @@ impl SegmentPool {
     }
 
     /// Pauses before a retry on a full disk. Returns false if the log is closing.
-    pub fn wait_to_retry(&self) -> bool {
+    pub(crate) fn wait_to_retry(&self) -> bool {
         let mut state = self.state.lock();
         if state.is_closing {
             return false;
@@ -251,13 +251,13 @@ impl SegmentPool {
         !state.is_closing
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state.lock().is_closing = true;
         self.changed.notify_all();
     }
 
     /// Runs the filler thread, which creates a spare whenever one is requested, until the log closes.
-    pub fn fill(self: Arc<Self>) {
+    pub(crate) fn fill(self: Arc<Self>) {
         loop {
             let mut state = self.state.lock();
             while !state.is_closing && (!state.is_spare_wanted || !state.spares.is_empty()) {
@@ -284,7 +284,7 @@ impl SegmentPool {
         }
     }
 
-    pub fn explain(&self, step: &str, error: &io::Error) -> String {
+    pub(crate) fn explain(&self, step: &str, error: &io::Error) -> String {
         let megabytes = self.segment_bytes() / (1024 * 1024);
         format!(
             "cannot {step} in {}: {error}; writes wait until there is space again ({megabytes} MiB)",
@@ -293,7 +293,7 @@ impl SegmentPool {
     }
 
     /// Returns the next segment, whose header is durable. Waits for the filler thread if no spare is ready.
-    pub fn next_segment(&self, header: SegmentHeader) -> io::Result<SegmentFile> {
+    pub(crate) fn next_segment(&self, header: SegmentHeader) -> io::Result<SegmentFile> {
         // There is no spare for an unusual size, such as a segment that was enlarged for one huge record.
         match self.take_spare(header.segment_bytes) {
             Some(spare) => self.activate(&spare, header),
@@ -302,7 +302,7 @@ impl SegmentPool {
     }
 
     /// Creates a segment of any size on the calling thread, without using a spare.
-    pub fn new_segment(&self, header: SegmentHeader) -> io::Result<SegmentFile> {
+    pub(crate) fn new_segment(&self, header: SegmentHeader) -> io::Result<SegmentFile> {
         self.state.lock().is_awaited = true;
         let spare = self.make_spare(header.segment_bytes);
         self.state.lock().is_awaited = false;
@@ -376,7 +376,7 @@ impl SegmentPool {
     /// Removes an unneeded segment from the log, by turning its file into a spare or deleting it. The
     /// directory is synced before this returns, so that segments disappear oldest first even across a power
     /// cut.
-    pub fn retire(&self, segment: Arc<SegmentFile>) -> io::Result<()> {
+    pub(crate) fn retire(&self, segment: Arc<SegmentFile>) -> io::Result<()> {
         let path = segment.path.clone();
         let bytes = segment.header.segment_bytes;
         let has_right_size = bytes == self.segment_bytes();

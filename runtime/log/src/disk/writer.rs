@@ -77,7 +77,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub fn new(
+    pub(crate) fn new(
         shared: Arc<Shared>,
         file: Arc<SegmentFile>,
         at: u32,
@@ -95,7 +95,7 @@ impl Writer {
         }
     }
 
-    pub fn run(mut self) {
+    pub(crate) fn run(mut self) {
         // Write every group's vote and positions again. The previous process may have crashed while it wrote
         // them at the start of the segment.
         let mut is_open = self.put_state_of_groups().is_ok();

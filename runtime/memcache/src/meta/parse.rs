@@ -66,7 +66,7 @@ pub(crate) struct SetHead {
 
 impl MetaLine {
     /// Builds the command for any verb except `ms`.
-    pub fn command(self, namespace: &Namespace) -> Result<(Command, Meta), &'static [u8]> {
+    pub(crate) fn command(self, namespace: &Namespace) -> Result<(Command, Meta), &'static [u8]> {
         let (verb, flags, key) = self.read(namespace)?;
         let command = match verb {
             Verb::Get => get_command(key, flags.expiry),
@@ -80,7 +80,7 @@ impl MetaLine {
         Ok((command, self.meta(&flags)))
     }
 
-    pub fn set(self, namespace: &Namespace) -> Result<SetHead, &'static [u8]> {
+    pub(crate) fn set(self, namespace: &Namespace) -> Result<SetHead, &'static [u8]> {
         let (_, flags, key) = self.read(namespace)?;
         Ok(SetHead {
             key,

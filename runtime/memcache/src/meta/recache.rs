@@ -19,7 +19,7 @@ pub fn get_command(key: Key, touch: Option<Expiry>) -> Command {
 
 /// The options of an `mg` with the flag `N` or `R`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Renewal {
+pub(crate) struct Renewal {
     /// The value of `T`. It is needed to repeat the read if another reader creates the record first.
     pub touch: Option<Expiry>,
     /// The expiry of the empty record that is created on a miss (`N`).
@@ -96,6 +96,6 @@ impl Meta {
 }
 
 /// Returns the seconds until a record expires, rounded up, or `None` if it never expires.
-pub fn seconds_left(expires_at_ms: Option<u64>, now_ms: u64) -> Option<u64> {
+pub(crate) fn seconds_left(expires_at_ms: Option<u64>, now_ms: u64) -> Option<u64> {
     expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms).div_ceil(1000))
 }

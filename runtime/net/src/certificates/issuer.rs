@@ -60,7 +60,7 @@ pub(super) struct LeafIssuer {
 
 impl LeafIssuer {
     /// Reads `tls/issuer.pem` and checks that it belongs to `server`.
-    pub fn open(directory: &Path, server: Identity) -> Result<LeafIssuer, CertificateError> {
+    pub(crate) fn open(directory: &Path, server: Identity) -> Result<LeafIssuer, CertificateError> {
         let path = directory.join(layout::TLS_ISSUER);
         let text = if_exists(std::fs::read_to_string(&path))
             .map_err(|source| CertificateError::File { path: path.clone(), source })?;
@@ -88,7 +88,7 @@ impl LeafIssuer {
     /// Signs a certificate for `key` with the same contents as `before` and a new validity period. Returns
     /// the chain in PEM. Fails if this issuer has expired, or if the new certificate would expire before
     /// `before`. The latter is allowed if `before` is not valid yet. `grant` is a further URI of `before`.
-    pub fn renew(
+    pub(crate) fn renew(
         &self,
         before: &Peer,
         grant: Option<&str>,

@@ -15,7 +15,7 @@ const OLDER: &str = "history-1.old.jsonl";
 /// The size at which the current file is rotated. It holds one day of samples of up to 2 kB each.
 const FILE_MAX_BYTES: u64 = 3 << 20;
 
-pub fn append(directory: &Path, sample: &Sample) -> io::Result<()> {
+pub(crate) fn append(directory: &Path, sample: &Sample) -> io::Result<()> {
     let path = directory.join(NEWER);
     if fs::metadata(&path).is_ok_and(|file| file.len() >= FILE_MAX_BYTES) {
         fs::rename(&path, directory.join(OLDER))?;
@@ -25,7 +25,7 @@ pub fn append(directory: &Path, sample: &Sample) -> io::Result<()> {
     OpenOptions::new().append(true).create(true).open(path)?.write_all(line.as_bytes())
 }
 
-pub fn read(directory: &Path) -> impl Iterator<Item = Sample> {
+pub(crate) fn read(directory: &Path) -> impl Iterator<Item = Sample> {
     let files = [OLDER, NEWER].into_iter().filter_map(|name| File::open(directory.join(name)).ok());
     let lines = files.flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
     lines.filter_map(|line| serde_json::from_slice(&line).ok())

@@ -22,7 +22,7 @@ pub fn now_ms() -> u64 {
 /// Returns the offset of the time of day from the monotonic clock, in microseconds. The origin is arbitrary,
 /// so only changes of the value have a meaning.
 #[cfg(not(feature = "simulation"))]
-pub fn ahead_us() -> i64 {
+pub(crate) fn ahead_us() -> i64 {
     use std::sync::LazyLock;
     use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
     /// A reading that takes longer than this was interrupted between the two clocks, and is repeated.
@@ -45,7 +45,9 @@ pub fn ahead_us() -> i64 {
 }
 
 #[cfg(feature = "simulation")]
-pub use crate::simulation::{ahead_us, now_ms};
+pub(crate) use crate::simulation::ahead_us;
+#[cfg(feature = "simulation")]
+pub use crate::simulation::now_ms;
 
 /// Returns the milliseconds since the host has booted, and how many of them it was suspended.
 fn since_boot_ms() -> Option<(i64, i64)> {

@@ -10,7 +10,7 @@
 use dkc_base::mutant::Mutant;
 
 /// How long a jump is held back. A jump that is corrected within ten minutes has a margin.
-pub const HOLD_MS: i64 = 610_000;
+pub(crate) const HOLD_MS: i64 = 610_000;
 /// The steady time follows a smaller step at once.
 const STEP_MAX_MS: u64 = 2_000;
 /// How long a return to the time before a jump counts as its correction. Later, the new time is more likely
@@ -20,14 +20,14 @@ const RETURN_MAX_MS: i64 = 24 * 3_600_000;
 const BEHIND_LOGS_MIN_MS: i64 = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Jump {
+pub(crate) struct Jump {
     pub to_ms: i64,
     pub noticed_at_ms: i64,
 }
 
 /// This host's clock without its recent jumps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SteadyClock {
+pub(crate) struct SteadyClock {
     pub time_ms: i64,
     /// The jump that is being held back.
     pub jump: Option<Jump>,
@@ -38,7 +38,7 @@ pub struct SteadyClock {
 }
 
 /// The other times against which a server judges a jump of its own clock.
-pub struct Evidence<'a> {
+pub(crate) struct Evidence<'a> {
     /// The steady times of the other servers.
     pub others_ms: &'a [i64],
     /// The latest time in this server's logs, as of now.
@@ -46,18 +46,18 @@ pub struct Evidence<'a> {
 }
 
 impl SteadyClock {
-    pub fn new(own_ms: i64) -> SteadyClock {
+    pub(crate) fn new(own_ms: i64) -> SteadyClock {
         SteadyClock { time_ms: own_ms, jump: None, way_back: None, watched_since_ms: 0 }
     }
 
     /// Whether the clock has been watched for so long that a wrong time at the start would have been
     /// corrected.
-    pub fn is_settled(&self, passed_ms: i64) -> bool {
+    pub(crate) fn is_settled(&self, passed_ms: i64) -> bool {
         passed_ms - self.watched_since_ms >= HOLD_MS
     }
 
     /// Takes a reading of the host's clock, `passed_ms` after the origin.
-    pub fn observe(&mut self, own_ms: i64, passed_ms: i64, evidence: &Evidence<'_>) {
+    pub(crate) fn observe(&mut self, own_ms: i64, passed_ms: i64, evidence: &Evidence<'_>) {
         let jump_ms = own_ms.abs_diff(self.time_ms);
         // Clocks drift apart, so a correction is measured against the size of the jump.
         let is_reached = |time_ms: &i64| own_ms.abs_diff(*time_ms) <= STEP_MAX_MS.max(jump_ms / 10);
@@ -84,7 +84,7 @@ impl SteadyClock {
     }
 
     /// Returns the same clock for an origin that is `later_ms` later.
-    pub fn with_origin_moved(self, later_ms: i64) -> SteadyClock {
+    pub(crate) fn with_origin_moved(self, later_ms: i64) -> SteadyClock {
         let moved =
             |it: Jump| Jump { to_ms: it.to_ms + later_ms, noticed_at_ms: it.noticed_at_ms - later_ms };
         SteadyClock {
@@ -96,20 +96,20 @@ impl SteadyClock {
     }
 
     /// Whether a record of `other` is good enough for this clock.
-    pub fn is_about(&self, other: &SteadyClock) -> bool {
+    pub(crate) fn is_about(&self, other: &SteadyClock) -> bool {
         self.time_ms.abs_diff(other.time_ms) <= STEP_MAX_MS / 4
             && self.jump.map(|jump| jump.noticed_at_ms) == other.jump.map(|jump| jump.noticed_at_ms)
             && self.way_back == other.way_back
     }
 
     /// Returns six words, of which `-` is an absent value.
-    pub fn to_words(self) -> String {
+    pub(crate) fn to_words(self) -> String {
         let words =
             |jump: Option<Jump>| jump.map_or("- -".into(), |it| format!("{} {}", it.to_ms, it.noticed_at_ms));
         format!("{} {} {} {}", self.time_ms, self.watched_since_ms, words(self.jump), words(self.way_back))
     }
 
-    pub fn of_words(words: &str) -> Option<SteadyClock> {
+    pub(crate) fn of_words(words: &str) -> Option<SteadyClock> {
         let number = |word: &str| word.parse().ok().filter(|ms: &i64| ms.unsigned_abs() < 1 << 56);
         let values = Vec::from_iter(words.split_whitespace().map(number));
         let [time_ms, watched_since_ms, _, _, _, _] = values[..] else { return None };

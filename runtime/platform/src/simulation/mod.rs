@@ -129,7 +129,7 @@ pub fn now_ms() -> u64 {
 }
 
 /// Returns how far the time of day on the calling host is ahead of its monotonic clock.
-pub fn ahead_us() -> i64 {
+pub(crate) fn ahead_us() -> i64 {
     let ahead_us =
         |process: Arc<Process>| process.clock_offset_ms() * 1_000 + process.stood_still().as_micros() as i64;
     Process::current().map_or(0, ahead_us)

@@ -17,6 +17,6 @@ pub fn scope<F: Future>(seed: u64, future: F) -> ScopedFuture<F> {
 }
 
 /// Wraps the future of a new task in a scope that is seeded from the world.
-pub fn child_scope<F: Future>(future: F) -> ScopedFuture<F> {
+pub(crate) fn child_scope<F: Future>(future: F) -> ScopedFuture<F> {
     scope(unique_u64(), future)
 }

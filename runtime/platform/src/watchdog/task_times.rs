@@ -46,7 +46,7 @@ pub(super) struct Account {
 }
 
 impl Account {
-    pub fn open(future_type: &'static str) -> Option<Account> {
+    pub(crate) fn open(future_type: &'static str) -> Option<Account> {
         IS_ENABLED.load(Ordering::Relaxed).then(|| {
             let account = Account { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), used_ns: Arc::default() };
             ACCOUNTS.lock().insert(account.id, (future_type, account.used_ns.clone()));
@@ -54,7 +54,7 @@ impl Account {
         })
     }
 
-    pub fn charge<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn charge<T>(&self, work: impl FnOnce() -> T) -> T {
         let before_ns = thread_time_ns();
         let result = work();
         self.used_ns.fetch_add(thread_time_ns().saturating_sub(before_ns), Ordering::Relaxed);

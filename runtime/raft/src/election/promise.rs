@@ -20,7 +20,7 @@ use crate::codec;
 
 /// A promise not to vote for any node except `to` before `until`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Promise {
+pub(crate) struct Promise {
     to: NodeId,
     pub until: Instant,
 }
@@ -28,7 +28,11 @@ pub struct Promise {
 impl Promise {
     /// Derives the promise from the stored vote. A committed vote for another node means that this server
     /// followed that leader. An uncommitted vote means that any earlier promise had already ended.
-    pub fn from_stored_vote(log: &GroupLog, node: NodeId, until: Instant) -> io::Result<Option<Promise>> {
+    pub(crate) fn from_stored_vote(
+        log: &GroupLog,
+        node: NodeId,
+        until: Instant,
+    ) -> io::Result<Option<Promise>> {
         let Some(vote) = log.state().vote else { return Ok(None) };
         let vote = codec::decode_vote(vote).map_err(io::Error::other)?;
         let to = NodeId(vote.leader_id.voted_for);
@@ -38,7 +42,7 @@ impl Promise {
 
     /// Waits until the promise allows a vote for `candidate`. Returns at once if the promise was made to that
     /// candidate.
-    pub async fn allows(self, candidate: NodeId) {
+    pub(crate) async fn allows(self, candidate: NodeId) {
         if candidate != self.to {
             tokio::time::sleep_until(self.until).await;
         }
@@ -46,7 +50,7 @@ impl Promise {
 
     /// Returns when this server may campaign. A random delay below `spread` keeps servers whose promises
     /// expire together from campaigning at once.
-    pub fn campaign_at(self, spread: Duration) -> Instant {
+    pub(crate) fn campaign_at(self, spread: Duration) -> Instant {
         let spread_ms = (spread.as_millis() as u64).max(1);
         self.until + Duration::from_millis(dkc_platform::random::unique_u64() % spread_ms)
     }

@@ -57,7 +57,7 @@ impl PreVoteTieBreak {
     /// Returns whether to decline this pre-vote request, and records the term if so. This node declines if it
     /// awaits the sender's pre-vote for the same term, has the higher rank, and has not declined in that term
     /// yet.
-    pub fn withhold(&self, request: &VoteRequest<Types>) -> bool {
+    pub(crate) fn withhold(&self, request: &VoteRequest<Types>) -> bool {
         let (mut state, other_rank @ (term, _, node)) = (self.0.lock(), rank(request));
         state.requested.get(&NodeId(node)).is_some_and(|own| own.0 == term && *own > other_rank)
             && std::mem::replace(&mut state.withheld_in, term) != term

@@ -27,10 +27,10 @@ const DOUBLINGS_MAX: usize = 3;
 const RECENT_WINDOW: Duration = Duration::from_secs(RECENT_ELECTIONS_S);
 
 /// Returns for how long the connection to a server has been open, if it is.
-pub type ConnectionAgeFn = Box<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
+pub(crate) type ConnectionAgeFn = Box<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>;
 
 /// One replica's knowledge of its leader's silence and of recent elections.
-pub struct ElectionTimer {
+pub(crate) struct ElectionTimer {
     clock: Arc<AwakeClock>,
     /// The silence that is required without a backoff.
     least: Duration,

@@ -28,7 +28,7 @@ use crate::replication::log_store::LogStore;
 use crate::types::{LogId, Vote};
 
 /// The limits on one replica's votes and campaigns.
-pub struct ElectionState {
+pub(crate) struct ElectionState {
     /// Whether this replica may campaign. It starts as false if `takes_part`, `promise` or `floor` forbids
     /// that, and [`enable_elections_later`] sets it once none of them does.
     pub(super) may_elect: Arc<AtomicBool>,
@@ -85,14 +85,14 @@ impl Group {
 
     /// Returns whether the vote floor allows a vote for a candidate with this last log id. Either the
     /// candidate or this replica must have reached the floor.
-    pub fn may_vote_for(&self, candidate_last: Option<LogId>) -> bool {
+    pub(crate) fn may_vote_for(&self, candidate_last: Option<LogId>) -> bool {
         let Some(floor) = self.election.floor else { return true };
         candidate_last >= Some(floor) || self.metrics.borrow_watched().last_applied >= Some(floor)
     }
 
     /// Waits until a vote for this candidate breaks no promise that this node made to a leader before the
     /// group was opened. openraft itself keeps the later promises.
-    pub async fn is_free_to_vote_for(&self, candidate: NodeId) {
+    pub(crate) async fn is_free_to_vote_for(&self, candidate: NodeId) {
         if let Some(promise) = self.election.promise {
             promise.allows(candidate).await;
         }

@@ -18,7 +18,7 @@ type Instant = InstantOf<Types>;
 
 /// The cached lease of one group.
 #[derive(Default)]
-pub struct HeldLease(Mutex<State>);
+pub(crate) struct HeldLease(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -35,21 +35,21 @@ struct State {
 /// A token that is taken before the Raft task is asked for the lease. It shows whether a transfer or vote
 /// request cleared the cache while the Raft task's answer was pending.
 #[derive(Debug, Clone, Copy)]
-pub struct LeaseQuery(u64);
+pub(crate) struct LeaseQuery(u64);
 
 /// A guard that keeps the cache empty for as long as it exists.
-pub struct LeaseCacheGuard<'l>(&'l HeldLease);
+pub(crate) struct LeaseCacheGuard<'l>(&'l HeldLease);
 
 impl HeldLease {
     /// Returns the term of the cached lease. On a cache miss, returns the token to pass to [`Self::store`].
-    pub fn term_at(&self, now: Instant) -> Result<u64, LeaseQuery> {
+    pub(crate) fn term_at(&self, now: Instant) -> Result<u64, LeaseQuery> {
         let state = self.0.lock();
         state.held.filter(|(_, until)| now < *until).map(|(term, _)| term).ok_or(LeaseQuery(state.ended))
     }
 
     /// Caches the lease until `until`. Does nothing if a [`LeaseCacheGuard`] has existed at any time since
     /// `question` was taken, because a transfer or a vote may then have ended the lease.
-    pub fn store(&self, question: LeaseQuery, term: u64, until: Instant) {
+    pub(crate) fn store(&self, question: LeaseQuery, term: u64, until: Instant) {
         let mut state = self.0.lock();
         if state.ending == 0 && state.ended == question.0 {
             state.held = Some((term, until));
@@ -58,7 +58,7 @@ impl HeldLease {
 
     /// Clears the cache. Keep the guard until the Raft task has received the message that may end the lease.
     #[must_use]
-    pub fn end(&self) -> LeaseCacheGuard<'_> {
+    pub(crate) fn end(&self) -> LeaseCacheGuard<'_> {
         let mut state = self.0.lock();
         (state.held, state.ending) = (None, state.ending + 1);
         LeaseCacheGuard(self)

@@ -55,10 +55,6 @@ impl Group {
         }
     }
 
-    pub async fn is_initialised(&self) -> bool {
-        self.raft.is_initialized().await.unwrap_or(false)
-    }
-
     /// Returns the latest membership that this node knows, which may be uncommitted.
     pub fn membership(&self) -> Members {
         let metrics = self.metrics.borrow_watched();

@@ -22,7 +22,7 @@ use crate::machine::Applier;
 const PREFIX: &[u8] = b"\x01replica";
 
 /// The in-memory state that one replica keeps for repairs.
-pub struct RepairState {
+pub(crate) struct RepairState {
     /// Repairs use the applier to read log entries, to pause the replica and to install a copy.
     pub applier: Arc<Applier>,
     /// The time at which each other replica last reported that it has stopped.
@@ -39,7 +39,7 @@ pub struct RepairState {
 }
 
 impl RepairState {
-    pub fn new(applier: Arc<Applier>) -> RepairState {
+    pub(crate) fn new(applier: Arc<Applier>) -> RepairState {
         RepairState {
             applier,
             stopped_peers: Mutex::default(),
@@ -53,7 +53,7 @@ impl RepairState {
 
 /// A storage snapshot that another server reads to rebuild its replica.
 #[derive(Clone)]
-pub struct OutgoingCopy {
+pub(crate) struct OutgoingCopy {
     /// The index of the last entry that the snapshot includes.
     pub index: u64,
     pub snapshot: TabletSnapshot,
@@ -113,6 +113,6 @@ impl ReplicaMessage {
     }
 }
 
-pub fn json(value: &impl Serialize) -> Bytes {
+pub(crate) fn json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into()
 }

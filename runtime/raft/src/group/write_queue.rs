@@ -26,7 +26,7 @@ use crate::write::unlogged::ReadCheck;
 use crate::write_budget::WriteReservation;
 
 /// The queue of a tablet's proposer, and the state that only the proposer shares with its group.
-pub struct ProposerHandle {
+pub(crate) struct ProposerHandle {
     writes: mpsc::Sender<AdmittedWrite>,
     /// Wakes the proposer when a read has found expired data, so that it proposes the entry that removes the
     /// data.

@@ -42,7 +42,7 @@ pub(crate) fn background_pause(tablet_bytes: u64) -> Duration {
 
 /// A replica's answer when it is asked for its checksum at a log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ChecksumProgress {
+pub(crate) enum ChecksumProgress {
     /// The replica has not reached the index yet.
     Behind,
     Hashing,
@@ -54,7 +54,7 @@ pub enum ChecksumProgress {
 /// Holds the storage snapshot that was taken at the last checksum marker, and later the checksum of that
 /// snapshot.
 #[derive(Default)]
-pub struct Checksum(Mutex<Option<Job>>);
+pub(crate) struct Checksum(Mutex<Option<Job>>);
 
 struct Job {
     index: u64,
@@ -72,7 +72,7 @@ struct Job {
 impl Checksum {
     /// Keeps a snapshot for hashing, in place of any earlier one. `slots` must be given if the snapshot may
     /// contain rows that a split gave to another tablet.
-    pub fn keep(&self, index: u64, snapshot: TabletSnapshot, slots: Option<RangeInclusive<SlotId>>) {
+    pub(crate) fn keep(&self, index: u64, snapshot: TabletSnapshot, slots: Option<RangeInclusive<SlotId>>) {
         let state = Some((snapshot, slots));
         *self.0.lock() = Some(Job {
             index,
@@ -85,7 +85,7 @@ impl Checksum {
 
     /// Returns the progress of the checksum at this index. The first call starts the hashing. Only a
     /// background comparison has a `pause`.
-    pub fn poll(&self, index: u64, pause: Option<Duration>) -> ChecksumProgress {
+    pub(crate) fn poll(&self, index: u64, pause: Option<Duration>) -> ChecksumProgress {
         let mut job = self.0.lock();
         let Some(job) = job.as_mut().filter(|job| job.index == index) else {
             return ChecksumProgress::Unavailable;
@@ -101,19 +101,19 @@ impl Checksum {
         job.result.get().copied().unwrap_or(ChecksumProgress::Hashing)
     }
 
-    pub fn release_if_idle(&self) {
+    pub(crate) fn release_if_idle(&self) {
         self.0.lock().take_if(|job| job.requested_at.elapsed() > IDLE_MAX);
     }
 
     /// Stops the hashing of a background comparison if `must_stop` says so. Returns whether it did.
-    pub fn stop_background_if(&self, must_stop: &dyn Fn() -> bool) -> bool {
+    pub(crate) fn stop_background_if(&self, must_stop: &dyn Fn() -> bool) -> bool {
         let is_running = |job: &mut Job| job.is_background && job.result.get().is_none();
         // `must_stop` may take other locks.
         let was_running = self.0.lock().as_mut().is_some_and(is_running);
         was_running && must_stop() && self.0.lock().take_if(is_running).is_some()
     }
 
-    pub fn release(&self) {
+    pub(crate) fn release(&self) {
         self.0.lock().take();
     }
 }

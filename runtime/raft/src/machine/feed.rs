@@ -25,7 +25,7 @@ fn whole_keys_max_bytes(buffer_bytes: u64) -> u64 {
 }
 
 /// A replica's connection to the change feed.
-pub struct FeedRecorder {
+pub(crate) struct FeedRecorder {
     pub feed: Arc<ReplicaFeed>,
 }
 
@@ -45,13 +45,13 @@ fn contain_failure<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Option<
 }
 
 impl FeedRecorder {
-    pub fn new(buffer: Arc<FeedBuffer>, tablet: &Tablet, applied: Option<LogId>) -> FeedRecorder {
+    pub(crate) fn new(buffer: Arc<FeedBuffer>, tablet: &Tablet, applied: Option<LogId>) -> FeedRecorder {
         FeedRecorder { feed: ReplicaFeed::new(buffer, position_of(tablet, applied)) }
     }
 
     /// Starts deriving an entry's changes for the feed. Call it before the entry's rows are written to the
     /// store. Returns `None` if the feed is not recording or the derivation failed, which leaves a gap.
-    pub fn begin(&self, tablet: &Tablet, store: &TabletStore, changes: &Changes) -> Option<Capture> {
+    pub(crate) fn begin(&self, tablet: &Tablet, store: &TabletStore, changes: &Changes) -> Option<Capture> {
         if !has_feed_changes(changes) {
             return Some(Capture::default());
         }
@@ -64,7 +64,7 @@ impl FeedRecorder {
     /// Records the replica's new position and the changes that led to it, once the entry's rows are in the
     /// store. If `capture` is `None`, the changes are unknown, and consumers that are behind this position
     /// get a gap here.
-    pub fn finish(
+    pub(crate) fn finish(
         &self,
         tablet: &Tablet,
         store: &TabletStore,

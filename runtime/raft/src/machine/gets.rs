@@ -21,7 +21,7 @@ const ANSWERS_MAX_BYTES: usize = 256 * 1024;
 const ANSWER_TYPICAL_BYTES: usize = 160;
 
 /// Answers from one applied state. They may be stale, so the caller must check its lease afterwards.
-pub struct EncodedAnswers {
+pub(crate) struct EncodedAnswers {
     bytes: BytesMut,
     /// The start of each key's answer, and the end of the last. An empty answer is a missing one.
     offsets: Vec<usize>,
@@ -31,7 +31,7 @@ pub struct EncodedAnswers {
 
 impl EncodedAnswers {
     /// Returns the answers for these positions, unless one of them is missing.
-    pub fn of_keys(&self, keys: &Range<usize>) -> Option<&[u8]> {
+    pub(crate) fn of_keys(&self, keys: &Range<usize>) -> Option<&[u8]> {
         let offsets = &self.offsets[keys.start..=keys.end];
         offsets.is_sorted_by(|start, end| start < end).then(|| &self.bytes[offsets[0]..offsets[keys.len()]])
     }

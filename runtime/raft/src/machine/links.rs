@@ -19,7 +19,7 @@ pub(super) struct LinkSummary {
 
 impl LinkSummary {
     /// Copies the tablet's current links. Returns whether a namespace has started or stopped serving.
-    pub fn update(&self, tablet: &Tablet) -> bool {
+    pub(crate) fn update(&self, tablet: &Tablet) -> bool {
         let Some(links) = tablet.links() else { return false };
         self.has_any.store(true, Ordering::Release);
         self.links.send_if_modified(|known| {

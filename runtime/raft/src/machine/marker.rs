@@ -17,7 +17,7 @@ const CHECKSUM: &[u8] = b"\0checksum";
 const TIME_AND_EPOCH: std::ops::Range<usize> = 1..13;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Marker {
+pub(crate) enum Marker {
     /// No replica may apply the entry with this index.
     Skip(u64),
     /// Every replica takes a storage snapshot at this entry, so that the leader can compare their checksums.
@@ -25,7 +25,7 @@ pub enum Marker {
 }
 
 impl Marker {
-    pub fn proposal(self) -> Proposal {
+    pub(crate) fn proposal(self) -> Proposal {
         let bytes = match self {
             Marker::Skip(index) => [SKIP, &index.to_be_bytes()].concat().into(),
             Marker::Checksum => Bytes::from_static(CHECKSUM),
@@ -37,7 +37,7 @@ impl Marker {
     }
 
     /// Returns the marker that this entry holds, if any.
-    pub fn from_entry(entry: &Entry) -> Option<Marker> {
+    pub(crate) fn from_entry(entry: &Entry) -> Option<Marker> {
         let Payload::Normal(Proposal(bytes)) = &entry.payload else { return None };
         if bytes.get(TIME_AND_EPOCH)?.iter().any(|byte| *byte != 0) {
             return None;

@@ -930,7 +930,7 @@ impl Machine {
 
     /// Starts receiving a Raft snapshot or a rebuild's copy. The current state stays in use until the
     /// received one is installed.
-    pub fn begin_install(&self) -> Result<Install, StorageError> {
+    pub(crate) fn begin_install(&self) -> Result<Install, StorageError> {
         Install::begin(self.store.clone())
     }
 

@@ -22,7 +22,7 @@ pub(crate) struct ProposedEntry<'p> {
 
 impl ProposedBatches {
     /// Encodes a batch, and keeps it for [`Self::decode`].
-    pub fn encode(&self, mut batch: Batch, terms: EntryTerms) -> ProposedEntry<'_> {
+    pub(crate) fn encode(&self, mut batch: Batch, terms: EntryTerms) -> ProposedEntry<'_> {
         let bytes = batch.to_entry(terms);
         // An empty batch carries no terms.
         if bytes.len() <= ENTRY_MAX_BYTES && !batch.items.is_empty() {
@@ -32,7 +32,7 @@ impl ProposedBatches {
     }
 
     /// Returns the batch of any entry, and its terms.
-    pub fn decode(&self, entry: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
+    pub(crate) fn decode(&self, entry: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
         let Some((_, batch, terms)) = self.0.lock().extract_if(.., |(bytes, ..)| bytes == entry).next()
         else {
             return Batch::decode_with_terms(entry);

@@ -44,7 +44,7 @@ pub(super) struct SummaryCache {
 }
 
 impl SummaryCache {
-    pub fn new(state: &State) -> SummaryCache {
+    pub(crate) fn new(state: &State) -> SummaryCache {
         let last = Summary::of(state);
         SummaryCache {
             next_index: last.next_index.into(),
@@ -53,12 +53,12 @@ impl SummaryCache {
         }
     }
 
-    pub fn publish_index(&self, state: &State) {
+    pub(crate) fn publish_index(&self, state: &State) {
         self.clock_ms.store(state.tablet().map_or(0, Tablet::clock_ms), Ordering::Relaxed);
         self.next_index.store(state.next_index(), Ordering::Release);
     }
 
-    pub fn renew(&self, state: &State) -> Arc<Summary> {
+    pub(crate) fn renew(&self, state: &State) -> Arc<Summary> {
         let summary = Summary::of(state);
         *self.last.lock() = summary.clone();
         summary

@@ -34,7 +34,7 @@ pub(super) struct TransactionSummary {
 
 impl TransactionSummary {
     /// Follows a change of the tablet. The caller must hold the state's write lock.
-    pub fn update(&self, tablet: &Tablet) {
+    pub(crate) fn update(&self, tablet: &Tablet) {
         if tablet.capability() >= Capability::Transactions {
             self.is_used.store(true, Ordering::SeqCst);
             if self.is_active.swap(!tablet.transactions().is_idle(), Ordering::SeqCst) {

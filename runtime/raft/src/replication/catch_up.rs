@@ -98,7 +98,7 @@ pub(crate) struct CatchUp {
 
 impl CatchUp {
     /// Records the state of the log. A follower does so too, because it may become the leader.
-    pub fn note_log(&mut self, end: LogSize, purged: u64, led_term: Option<u64>, now: Instant) {
+    pub(crate) fn note_log(&mut self, end: LogSize, purged: u64, led_term: Option<u64>, now: Instant) {
         if self.leading.map(|(term, _)| term) != led_term {
             self.leading = led_term.map(|term| (term, now));
             self.behind.clear();
@@ -116,7 +116,7 @@ impl CatchUp {
     }
 
     /// Estimates the log after `index`. Entries from before the group was opened count with no bytes.
-    pub fn backlog(&self, index: u64) -> LogSize {
+    pub(crate) fn backlog(&self, index: u64) -> LogSize {
         let next = self.samples.partition_point(|(_, end)| end.entries <= index);
         let (Some((_, after)), Some((_, last))) = (self.samples.get(next), self.samples.back()) else {
             return LogSize::default();
@@ -129,7 +129,7 @@ impl CatchUp {
 
     /// Returns whether a follower could not acknowledge a new write soon. A new leader does not know the
     /// positions of its followers yet, so it gives them time to answer.
-    pub fn is_behind(&self, follower: &FollowerPosition, term: u64, now: Instant) -> bool {
+    pub(crate) fn is_behind(&self, follower: &FollowerPosition, term: u64, now: Instant) -> bool {
         let is_old = |at: Instant| at + BEHIND_AFTER <= now;
         let missing =
             self.samples.get(self.samples.partition_point(|(_, end)| end.entries <= follower.index));
@@ -139,17 +139,17 @@ impl CatchUp {
         follower.snapshot.is_some() || (is_known && (lags || follower.index < self.purged))
     }
 
-    pub fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         !self.behind.is_empty()
     }
 
     /// Returns the most that a purge keeps for a follower.
-    pub fn backlog_max(&self) -> Option<LogSize> {
+    pub(crate) fn backlog_max(&self) -> Option<LogSize> {
         self.room.map(|room| LogSize { entries: 2 * room.entries, bytes: 2 * room.bytes })
     }
 
     /// Returns the bytes of log that a follower has received since it fell behind, and its bytes a second.
-    pub fn received(&self, follower: &FollowerPosition) -> (u64, u64) {
+    pub(crate) fn received(&self, follower: &FollowerPosition) -> (u64, u64) {
         let backlog = self.backlog(follower.index);
         let entry_bytes = (backlog.bytes / backlog.entries.max(1)).max(1);
         let progress = self.behind.get(&follower.node).filter(|progress| progress.snapshot_index.is_none());
@@ -161,7 +161,7 @@ impl CatchUp {
 
     /// Records the progress of the followers that are behind, and returns the measures that they need.
     /// `disk_bytes` can make the room smaller, but a purge has its own rule for a full disk.
-    pub fn plan(
+    pub(crate) fn plan(
         &mut self,
         behind: &[FollowerPosition],
         room: LogSize,

@@ -34,12 +34,12 @@ impl LogEnds {
         self.committed.load(Ordering::Relaxed)
     }
 
-    pub fn set_appended(&self, end: u64) {
+    pub(crate) fn set_appended(&self, end: u64) {
         self.appended.store(end, Ordering::SeqCst);
         self.grown.notify_waiters();
     }
 
-    pub fn set_committed(&self, end: u64) {
+    pub(crate) fn set_committed(&self, end: u64) {
         self.committed.store(end, Ordering::Relaxed);
     }
 

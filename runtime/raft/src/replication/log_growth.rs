@@ -28,7 +28,7 @@ struct State {
 }
 
 impl LogGrowth {
-    pub fn note_append(&self, entries: usize, bytes: usize) {
+    pub(crate) fn note_append(&self, entries: usize, bytes: usize) {
         let mut state = self.0.lock();
         state.bytes += bytes as u64;
         if let Some((rate, next_at)) = &mut state.limit {
@@ -39,22 +39,22 @@ impl LogGrowth {
     }
 
     /// Returns the bytes that were appended since the group was opened.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.0.lock().bytes
     }
 
-    pub fn set_limit(&self, rate: Option<LogRate>) {
+    pub(crate) fn set_limit(&self, rate: Option<LogRate>) {
         let mut state = self.0.lock();
         let next_at = state.limit.map_or_else(Instant::now, |(_, next_at)| next_at);
         state.limit = rate.map(|rate| (rate, next_at));
     }
 
-    pub fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.0.lock().limit.is_some()
     }
 
     /// Returns the time until which the next entry must wait, if it must.
-    pub fn paused_until(&self) -> Option<Instant> {
+    pub(crate) fn paused_until(&self) -> Option<Instant> {
         self.0.lock().limit.map(|(_, next_at)| next_at).filter(|next_at| *next_at > Instant::now())
     }
 }

@@ -23,7 +23,7 @@ use crate::types::{Entry, LogId, Types, Vote};
 
 /// One group's log, which serves openraft as both storage and reader.
 #[derive(Clone)]
-pub struct LogStore(pub GroupLog, pub Arc<LogEnds>);
+pub(crate) struct LogStore(pub GroupLog, pub Arc<LogEnds>);
 
 fn damaged_error(error: CodecError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)

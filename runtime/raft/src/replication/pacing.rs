@@ -44,11 +44,11 @@ const DEFER_BYTES_MAX: usize = 256 * 1024;
 /// often be deferred at once.
 const LATE_ANSWERS: u32 = 3;
 
-pub type Append = AppendEntriesRequest<Types>;
-pub type AppendResult = Result<openraft::raft::AppendResult<Types>, RPCError<Types>>;
+pub(crate) type Append = AppendEntriesRequest<Types>;
+pub(crate) type AppendResult = Result<openraft::raft::AppendResult<Types>, RPCError<Types>>;
 
 /// The connection to a follower.
-pub trait Follower: Send + Sync {
+pub(crate) trait Follower: Send + Sync {
     type Answer: Future<Output = AppendResult> + Send + Unpin;
 
     /// Waits until the connection has room for another request.
@@ -110,7 +110,7 @@ struct Replication<S, F: Follower> {
 }
 
 /// Sends `first` at once and paces the remaining requests. Returns the stream of replies.
-pub fn replicate(
+pub(crate) fn replicate(
     first: Append,
     requests: impl Stream<Item = Append> + Unpin,
     follower: impl Follower,

@@ -17,7 +17,7 @@ use crate::types::{Entry, Payload, Proposal};
 const KEPT_BYTES: usize = if cfg!(feature = "simulation") { 256 } else { READ_BYTES_MAX };
 
 /// The memory that one group's next batch may still take.
-pub struct ReadAhead {
+pub(crate) struct ReadAhead {
     free_bytes: AtomicUsize,
 }
 
@@ -30,12 +30,12 @@ impl Default for ReadAhead {
 
 impl ReadAhead {
     /// Sets the limit for the entries that are read from now on.
-    pub fn begin_batch(&self) {
+    pub(crate) fn begin_batch(&self) {
         self.free_bytes.store(KEPT_BYTES, Ordering::Relaxed);
     }
 
     /// Counts the proposals of these entries, and drops those beyond the limit.
-    pub fn trim(&self, entries: &mut [Entry]) {
+    pub(crate) fn trim(&self, entries: &mut [Entry]) {
         for entry in entries {
             let Payload::Normal(Proposal(body)) = &mut entry.payload else { continue };
             let take = |free: usize| (free > 0).then_some(free.saturating_sub(body.len()));
@@ -47,7 +47,7 @@ impl ReadAhead {
 }
 
 /// Returns whether the entry must be read again before it is applied.
-pub fn is_trimmed(entry: &Entry) -> bool {
+pub(crate) fn is_trimmed(entry: &Entry) -> bool {
     matches!(&entry.payload, Payload::Normal(Proposal(body)) if body.is_empty())
 }
 

@@ -256,7 +256,12 @@ impl Transport {
 
     /// Asks the leader for the index that a replica must apply before a follower read. Returns `None` if the
     /// leader does not provide it.
-    pub async fn ask_read_index(&self, leader: NodeId, group: GroupId, timeout: Duration) -> Option<u64> {
+    pub(crate) async fn ask_read_index(
+        &self,
+        leader: NodeId,
+        group: GroupId,
+        timeout: Duration,
+    ) -> Option<u64> {
         let client = self.client(leader).await.ok()?;
         let answer = client.request(Kind::ReadIndex, group, &[], timeout).await.ok()?;
         decode_read_index(&answer.body)

@@ -67,7 +67,7 @@ pub(crate) struct Confirmation {
 
 impl Witnesses {
     /// Asks whether at least `needed` of these servers are in this term of the group.
-    pub fn confirm(
+    pub(crate) fn confirm(
         &self,
         (group, term): (GroupId, u64),
         voters: &[NodeId],
@@ -97,7 +97,7 @@ impl Witnesses {
     }
 
     /// Forgets the servers that have left.
-    pub fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
         self.0.lock().retain(|node, _| is_member(node));
     }
 }

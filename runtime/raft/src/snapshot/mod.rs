@@ -45,15 +45,15 @@ const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The first byte of each request.
 pub(super) mod step {
-    pub const HEAD: u8 = 0;
-    pub const CHUNK: u8 = 1;
-    pub const END: u8 = 2;
+    pub(crate) const HEAD: u8 = 0;
+    pub(crate) const CHUNK: u8 = 1;
+    pub(crate) const END: u8 = 2;
 }
 /// The first byte of each reply.
 pub(super) mod answer {
-    pub const CONTINUE: u8 = 0;
-    pub const VOTE: u8 = 1;
-    pub const FAILED: u8 = 2;
+    pub(crate) const CONTINUE: u8 = 0;
+    pub(crate) const VOTE: u8 = 1;
+    pub(crate) const FAILED: u8 = 2;
 }
 
 /// The contents of a snapshot, as openraft passes them between the state machine and the network.

@@ -26,13 +26,13 @@ const LINGER: Duration = Duration::from_millis(1);
 
 /// Counts waiting writes for the pacer, given the number in each request. A run counts as one write unless
 /// there are `ENOUGH_WRITES` in total, because its client sends nothing more until it has the reply.
-pub fn count_requests(writes: impl ExactSizeIterator<Item = usize>) -> usize {
+pub(crate) fn count_requests(writes: impl ExactSizeIterator<Item = usize>) -> usize {
     let requests = writes.len();
     if writes.sum::<usize>() >= ENOUGH_WRITES { ENOUGH_WRITES } else { requests }
 }
 
 /// The state from which the proposer decides when to start an entry.
-pub struct BatchPacer {
+pub(crate) struct BatchPacer {
     in_flight: usize,
     /// Whether an entry without writes is in flight.
     is_removing: bool,
@@ -43,12 +43,12 @@ pub struct BatchPacer {
 }
 
 impl BatchPacer {
-    pub fn new(now: Instant) -> BatchPacer {
+    pub(crate) fn new(now: Instant) -> BatchPacer {
         BatchPacer { in_flight: 0, is_removing: false, expected: 0, hold_until: now }
     }
 
     /// Returns whether an entry with the waiting writes should be proposed now.
-    pub fn may_begin(&self, waiting: usize, now: Instant) -> bool {
+    pub(crate) fn may_begin(&self, waiting: usize, now: Instant) -> bool {
         match self.in_flight {
             _ if waiting == 0 => false,
             0 => waiting >= self.expected.min(ENOUGH_WRITES) || now >= self.hold_until,
@@ -58,27 +58,27 @@ impl BatchPacer {
 
     /// Returns whether an entry without writes may start, which removes expired or flushed records. Two such
     /// entries never overlap. Otherwise one would always be in flight, and writes would wait for the last.
-    pub fn may_begin_removal(&self) -> bool {
+    pub(crate) fn may_begin_removal(&self) -> bool {
         self.in_flight < ENTRIES_MAX && !self.is_removing
     }
 
     /// Returns when the proposer should check again if no other event wakes it.
-    pub fn next_check_at(&self, waiting: usize) -> Option<Instant> {
+    pub(crate) fn next_check_at(&self, waiting: usize) -> Option<Instant> {
         (waiting > 0 && self.in_flight == 0).then_some(self.hold_until)
     }
 
-    pub fn entry_started(&mut self) {
+    pub(crate) fn entry_started(&mut self) {
         self.in_flight += 1;
     }
 
-    pub fn removal_started(&mut self) {
+    pub(crate) fn removal_started(&mut self) {
         self.is_removing = true;
         self.entry_started();
     }
 
     /// Records that an entry has finished. The proposer now expects the `waiting` writes and one more for
     /// each of the `answered` ones, and may wait up to `LINGER` for them.
-    pub fn entry_finished(&mut self, answered: usize, waiting: usize, now: Instant) {
+    pub(crate) fn entry_finished(&mut self, answered: usize, waiting: usize, now: Instant) {
         self.in_flight -= 1;
         self.is_removing &= answered > 0;
         self.expected = answered + waiting;

@@ -24,7 +24,7 @@ const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The time of day on which the servers agree, with a check of whether this leader may use it for entries
 /// yet.
-pub struct EntryClock {
+pub(crate) struct EntryClock {
     node: NodeId,
     raft: Raft,
     clock: Arc<AgreedClock>,
@@ -51,28 +51,28 @@ impl MajorityWait {
 }
 
 impl EntryClock {
-    pub fn new(node: NodeId, raft: Raft, clock: Arc<AgreedClock>) -> EntryClock {
+    pub(crate) fn new(node: NodeId, raft: Raft, clock: Arc<AgreedClock>) -> EntryClock {
         EntryClock { node, raft, clock, is_known: AtomicBool::new(false), wait: Mutex::default() }
     }
 
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.clock.now_ms()
     }
 
-    pub fn agreed(&self) -> &AgreedClock {
+    pub(crate) fn agreed(&self) -> &AgreedClock {
         &self.clock
     }
 
     /// Returns whether writes must wait for the agreed time. They never wait on a follower, which refuses
     /// them.
-    pub fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         self.raft.is_leader() && !self.is_known()
     }
 
     /// Returns whether an entry may be given a timestamp. Once the result is true, it stays true. Until then
     /// it is false on a node that does not appear to lead, because its Raft task may have just won an
     /// election, and would then accept an entry with an unchecked time.
-    pub fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         if self.is_known.load(Ordering::Relaxed) {
             return true;
         }
@@ -85,7 +85,7 @@ impl EntryClock {
         is_known
     }
 
-    pub fn has_majority_reported(&self) -> bool {
+    pub(crate) fn has_majority_reported(&self) -> bool {
         let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().map(NodeId).gather();
         self.clock.has_heard_majority(self.node, &voters)
     }

@@ -36,7 +36,7 @@ const CLEANUP_LINGER: Duration = Duration::from_millis(2);
 
 /// The state that a group shares with its lock queue.
 #[derive(Default)]
-pub struct LockSignals {
+pub(crate) struct LockSignals {
     /// Notified when a read waits for a lock, which ends `CLEANUP_LINGER`.
     pub has_reader: Notify,
     /// Until this time, no transaction may leave a new part or commit record.
@@ -56,7 +56,7 @@ struct Parked {
 }
 
 /// The writes of one tablet that wait for locks.
-pub struct LockQueue {
+pub(crate) struct LockQueue {
     signals: Arc<LockSignals>,
     tuning: Arc<Tuning>,
     parked: Vec<Parked>,
@@ -65,7 +65,7 @@ pub struct LockQueue {
 }
 
 /// Returns whether the write takes or releases locks.
-pub fn changes_locks(write: &Write) -> bool {
+pub(crate) fn changes_locks(write: &Write) -> bool {
     matches!(write.step(), Some(TransactionStep::Prepare { .. } | TransactionStep::Resolve { .. }))
 }
 
@@ -74,12 +74,12 @@ fn leaves_commit_record(write: &Write) -> bool {
 }
 
 /// Returns whether the write leaves a part or a commit record.
-pub fn leaves_transaction_record(write: &Write) -> bool {
+pub(crate) fn leaves_transaction_record(write: &Write) -> bool {
     leaves_commit_record(write) || matches!(write.step(), Some(TransactionStep::Prepare { .. }))
 }
 
 impl LockQueue {
-    pub fn new(signals: Arc<LockSignals>, tuning: Arc<Tuning>) -> LockQueue {
+    pub(crate) fn new(signals: Arc<LockSignals>, tuning: Arc<Tuning>) -> LockQueue {
         LockQueue { signals, tuning, parked: Vec::new(), recheck_at: None, lingers_until: None }
     }
 
@@ -87,7 +87,7 @@ impl LockQueue {
     /// returns their number. No entry that changes locks may be in flight.
     ///
     /// It only reorders as many writes as fit into one entry, so that a backlog starves none of them.
-    pub fn move_ready_to_front(
+    pub(crate) fn move_ready_to_front(
         &mut self,
         waiting: &mut Vec<AdmittedWrite>,
         count_fitting: fn(&[AdmittedWrite]) -> usize,
@@ -152,22 +152,22 @@ impl LockQueue {
     }
 
     /// Asks for the next call of `move_ready_to_front` after this time, if any write waits for a lock.
-    pub fn recheck_after(&mut self, pause: Duration) {
+    pub(crate) fn recheck_after(&mut self, pause: Duration) {
         self.recheck_at = (!self.parked.is_empty()).then(|| Instant::now() + pause);
     }
 
-    pub fn recheck_at(&self) -> Option<Instant> {
+    pub(crate) fn recheck_at(&self) -> Option<Instant> {
         self.recheck_at
     }
 
     /// Answers all writes that wait for locks.
-    pub fn answer_all(&mut self, answer: &Answer) {
+    pub(crate) fn answer_all(&mut self, answer: &Answer) {
         self.parked.drain(..).for_each(|parked| parked.queued.answer_all(answer));
         self.recheck_at = None;
     }
 
     /// Returns the time until which no entry should start, because no client waits for these writes.
-    pub fn lingers_until(&mut self, waiting: &[AdmittedWrite]) -> Option<Instant> {
+    pub(crate) fn lingers_until(&mut self, waiting: &[AdmittedWrite]) -> Option<Instant> {
         let is_cleanup =
             |queued: &AdmittedWrite| queued.write.item.write.step().is_some_and(TransactionStep::is_cleanup);
         let may_linger = !waiting.is_empty()
@@ -178,13 +178,13 @@ impl LockQueue {
         Some(*self.lingers_until.get_or_insert(now + CLEANUP_LINGER)).filter(|until| now < *until)
     }
 
-    pub fn stop_lingering(&mut self) {
+    pub(crate) fn stop_lingering(&mut self) {
         self.lingers_until = Some(Instant::now());
     }
 }
 
 impl LockSignals {
-    pub fn has_entry_in_flight(&self) -> bool {
+    pub(crate) fn has_entry_in_flight(&self) -> bool {
         self.entries.load(Ordering::SeqCst) > 0
     }
 }

@@ -22,7 +22,7 @@ fn needs_full_limit(write: &Write, limit_bytes: usize) -> bool {
 
 /// Moves the requests that cannot share an entry with an earlier one to the end, and returns the number of
 /// the others. `any_write` tests the writes of a request, which stay together.
-pub fn separate<R>(
+pub(crate) fn separate<R>(
     requests: &mut [R],
     any_write: impl Fn(&R, &dyn Fn(&Write) -> bool) -> bool,
     limit_bytes: usize,
@@ -38,7 +38,10 @@ pub fn separate<R>(
 }
 
 /// Whether the entry of these writes gets the memcached limit.
-pub fn applies_to<'w>(mut writes: impl Iterator<Item = &'w Write> + Clone, limit_bytes: usize) -> bool {
+pub(crate) fn applies_to<'w>(
+    mut writes: impl Iterator<Item = &'w Write> + Clone,
+    limit_bytes: usize,
+) -> bool {
     writes.clone().any(extends_value) && !writes.any(|write| needs_full_limit(write, limit_bytes))
 }
 

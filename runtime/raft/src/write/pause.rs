@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The time after which a write pause ends if it was not released.
-pub const HOLD_MAX: Duration = Duration::from_millis(1000);
+pub(crate) const HOLD_MAX: Duration = Duration::from_millis(1000);
 
 /// The write pause of one group, shared by its proposer and the task that takes a consistent snapshot.
 pub struct WritePause {
@@ -45,12 +45,12 @@ impl WritePause {
     }
 
     /// Returns when the pause ends, or `None` if writes are not paused.
-    pub fn held_until(&self) -> Option<Instant> {
+    pub(crate) fn held_until(&self) -> Option<Instant> {
         (*self.until.borrow()).filter(|until| *until > Instant::now())
     }
 
     /// Reports that no entry is in flight. The proposer calls this during a pause.
-    pub fn say_drained(&self) {
+    pub(crate) fn say_drained(&self) {
         self.is_drained.send_if_modified(|is| !std::mem::replace(is, true));
     }
 

@@ -89,7 +89,7 @@ fn count_for_pacing(waiting: &[AdmittedWrite]) -> usize {
 }
 
 /// The state of a tablet's proposing task.
-pub struct Proposer {
+pub(crate) struct Proposer {
     pub raft: Raft,
     pub machine: Arc<Machine>,
     pub clock: EntryClock,
@@ -122,7 +122,7 @@ struct PendingWriteReply {
 
 impl Proposer {
     /// Runs until the queue's senders are dropped.
-    pub async fn run(self, mut queue: mpsc::Receiver<AdmittedWrite>, mut locks: LockQueue) {
+    pub(crate) async fn run(self, mut queue: mpsc::Receiver<AdmittedWrite>, mut locks: LockQueue) {
         let mut in_flight = FuturesUnordered::new();
         let mut poll_timer = grid::interval(EXPIRY_POLL_INTERVAL);
         let mut waiting: Vec<AdmittedWrite> = Vec::new();
@@ -482,7 +482,11 @@ fn answer_all(taken: PendingReplies, answers: impl Iterator<Item = Answer>) -> u
 
 /// Proposes an entry and waits until it is applied. While the leader has no lease, the proposal is retried
 /// until `until`.
-pub async fn propose(raft: &Raft, proposal: Proposal, until: Instant) -> Result<ApplyOutcome, ProposeError> {
+pub(crate) async fn propose(
+    raft: &Raft,
+    proposal: Proposal,
+    until: Instant,
+) -> Result<ApplyOutcome, ProposeError> {
     propose_after(raft, proposal, until, None).await
 }
 

@@ -21,7 +21,7 @@ pub struct QueuedWrite {
 }
 
 /// An admitted write, with its reservation in the memory budget.
-pub struct AdmittedWrite {
+pub(crate) struct AdmittedWrite {
     pub write: QueuedWrite,
     pub reservation: WriteReservation,
     /// The remaining writes of the run that this write begins.
@@ -31,7 +31,7 @@ pub struct AdmittedWrite {
 }
 
 impl AdmittedWrite {
-    pub fn new(write: QueuedWrite, reservation: WriteReservation) -> AdmittedWrite {
+    pub(crate) fn new(write: QueuedWrite, reservation: WriteReservation) -> AdmittedWrite {
         AdmittedWrite { write, reservation, followers: Vec::new(), was_sifted: false }
     }
 
@@ -50,7 +50,7 @@ impl AdmittedWrite {
     }
 
     /// Sends the same answer to this write and to the rest of its run.
-    pub fn answer_all(self, answer: &Answer) {
+    pub(crate) fn answer_all(self, answer: &Answer) {
         self.write.respond.send(answer.clone());
         self.followers.into_iter().for_each(|queued| queued.write.respond.send(answer.clone()));
     }

@@ -20,7 +20,7 @@ pub(crate) trait UnloggedReadCheck: Send + Sync {
 /// The proposer's access to the read checks of its group. It is connected later, because the proposer starts
 /// before the group is in an `Arc`.
 #[derive(Clone, Default)]
-pub struct ReadCheck(Arc<OnceLock<Weak<dyn UnloggedReadCheck>>>);
+pub(crate) struct ReadCheck(Arc<OnceLock<Weak<dyn UnloggedReadCheck>>>);
 
 impl ReadCheck {
     pub(crate) fn connect(&self, group: Weak<dyn UnloggedReadCheck>) {
@@ -28,7 +28,7 @@ impl ReadCheck {
     }
 
     /// Returns the outcomes if they may be sent without a log entry.
-    pub async fn confirm(&self, unlogged: Option<UnloggedResult>) -> Option<Vec<Outcome>> {
+    pub(crate) async fn confirm(&self, unlogged: Option<UnloggedResult>) -> Option<Vec<Outcome>> {
         let UnloggedResult { index, outcomes } = unlogged?;
         let group = self.0.get()?.upgrade()?;
         group.is_valid_as_read(index).await.then_some(outcomes)

@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 
 use crate::command::{CATEGORIES, rows};
 
-pub type Names = BTreeSet<&'static str>;
+pub(crate) type Names = BTreeSet<&'static str>;
 
 /// Returns the name without its subcommand, such as `client` for `client|id`.
-pub fn command_of(name: &str) -> &str {
+pub(crate) fn command_of(name: &str) -> &str {
     name.split('|').next().unwrap_or(name)
 }
 

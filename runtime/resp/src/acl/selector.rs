@@ -53,7 +53,7 @@ struct KeyPattern {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Selector {
+pub(crate) struct Selector {
     /// The command rules since the last `-@all`, as they were given. Categories are not expanded here, so
     /// that they include the commands that later releases add.
     command_rules: Vec<String>,
@@ -72,7 +72,7 @@ fn pattern_after_all_error(kind: &str, target: &str) -> String {
 }
 
 impl Selector {
-    pub fn apply(&mut self, rule: &str) -> Result<(), String> {
+    pub(crate) fn apply(&mut self, rule: &str) -> Result<(), String> {
         match rule.to_ascii_lowercase().as_str() {
             _ if rule.contains(|letter: char| letter.is_whitespace() || letter == '\0') => {
                 return Err(SYNTAX.into());
@@ -152,14 +152,14 @@ impl Selector {
         Ok(())
     }
 
-    pub fn commands_text(&self) -> String {
+    pub(crate) fn commands_text(&self) -> String {
         let has_all = self.command_rules.first().is_some_and(|first| first == "+@all");
         let rules =
             (!has_all).then_some("-@all").into_iter().chain(self.command_rules.iter().map(String::as_str));
         rules.collect::<Vec<_>>().join(" ")
     }
 
-    pub fn keys_text(&self) -> String {
+    pub(crate) fn keys_text(&self) -> String {
         let rule = |known: &KeyPattern| {
             format!(
                 "{}~{}",
@@ -174,12 +174,12 @@ impl Selector {
         self.keys.iter().map(rule).collect::<Vec<_>>().join(" ")
     }
 
-    pub fn channels_text(&self) -> String {
+    pub(crate) fn channels_text(&self) -> String {
         self.channels.iter().map(|glob| format!("&{glob}")).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the rules that recreate this selector.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let reset = if self.channels == ["*"] { "" } else { "resetchannels" };
         let parts = [&self.keys_text(), reset, &self.channels_text(), &self.commands_text()];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
@@ -187,13 +187,13 @@ impl Selector {
 
     /// Returns whether a channel is allowed. As in Redis, a pattern subscription must equal one of the rules,
     /// unless all channels are allowed.
-    pub fn allows_channel(&self, kind: TopicKind, name: &[u8]) -> bool {
+    pub(crate) fn allows_channel(&self, kind: TopicKind, name: &[u8]) -> bool {
         self.channels.iter().map(String::as_bytes).any(|glob| {
             if kind == TopicKind::Pattern { glob == b"*" || glob == name } else { matches(glob, name) }
         })
     }
 
-    pub fn check(
+    pub(crate) fn check(
         &self,
         name: &'static str,
         args: &[Bytes],

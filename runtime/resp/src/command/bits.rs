@@ -9,7 +9,7 @@ use super::row::*;
 use super::{ErrorMessage, NOT_AN_INTEGER, Parse, SYNTAX, on_key};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("bitmap", [
+pub(crate) const ROWS: &[CommandInfo] = &group("bitmap", [
     row("bitcount", -2, Reads, Linear, Basic, one(READ), BITMAP | SLOW,
         |args| on_key(args.next()?, bit_count(args)?)),
     row("bitfield", -2, Grows, PerItem, Basic, one(READ_UPDATE), BITMAP | SLOW,

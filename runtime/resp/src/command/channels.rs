@@ -12,7 +12,7 @@ use super::subcommands::{bad_syntax, help};
 use super::{Parse, Request, on_key};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("pubsub", [
+pub(crate) const ROWS: &[CommandInfo] = &group("pubsub", [
     row("psubscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
         |args| subscription(args, Pattern, false)),
     row("publish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |args| publish(args, false)),

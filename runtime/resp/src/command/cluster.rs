@@ -7,14 +7,15 @@ use super::slave::{ClusterVerb, SentinelVerb, SlaveCommand};
 use super::subcommands::help;
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("cluster", [
+pub(crate) const ROWS: &[CommandInfo] = &group("cluster", [
     slave_row("asking", 1, NoData, Constant, Basic, CONNECTION | FAST, Cluster(ClusterVerb::Asking)),
     container("cluster", NO_KEYS, CLUSTER),
     slave_row("readonly", 1, NoData, Constant, Basic, CONNECTION | FAST, Cluster(ClusterVerb::ReadOnly)),
     slave_row("readwrite", 1, NoData, Constant, Basic, CONNECTION | FAST, Cluster(ClusterVerb::ReadWrite)),
 ]);
 
-pub const SENTINEL_ROWS: &[CommandInfo] = &group("sentinel", [container("sentinel", NO_KEYS, SENTINEL)]);
+pub(crate) const SENTINEL_ROWS: &[CommandInfo] =
+    &group("sentinel", [container("sentinel", NO_KEYS, SENTINEL)]);
 
 const fn query(
     name: &'static str,

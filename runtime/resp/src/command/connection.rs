@@ -10,7 +10,7 @@ use super::subcommands::help;
 use super::{Parse, Request, SYNTAX, arity_error};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("connection", [
+pub(crate) const ROWS: &[CommandInfo] = &group("connection", [
     slave_row("auth", -2, NoData, ServerState, Basic, CONNECTION | FAST, Auth),
     container("client", NO_KEYS, CLIENT),
     row("echo", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | FAST,
@@ -23,7 +23,7 @@ pub const ROWS: &[CommandInfo] = &group("connection", [
 ]);
 
 #[rustfmt::skip]
-pub const TRANSACTION_ROWS: &[CommandInfo] = &group("transactions", [
+pub(crate) const TRANSACTION_ROWS: &[CommandInfo] = &group("transactions", [
     row("discard", 1, NoData, PerItem, Basic, NO_KEYS, TRANSACTION | FAST, |_| Ok(Request::Discard)),
     row("exec", 1, NoData, Delegated, Basic, NO_KEYS, TRANSACTION | SLOW, |_| Ok(Request::Exec)),
     row("multi", 1, NoData, Constant, Basic, NO_KEYS, TRANSACTION | FAST, |_| Ok(Request::Multi)),

@@ -10,7 +10,7 @@ use super::row::*;
 use super::{ErrorMessage, Parse, SYNTAX, on_key};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("geo", [
+pub(crate) const ROWS: &[CommandInfo] = &group("geo", [
     row("geoadd", -5, Grows, Logarithmic, Basic, one(UPDATE), GEO | SLOW,
         |args| on_key(args.next()?, add(args)?)),
     row("geodist", -4, Reads, Constant, Settings, one(READ), GEO | SLOW, distance),

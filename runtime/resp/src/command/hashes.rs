@@ -12,7 +12,7 @@ use super::strings::expiry_option;
 use super::{ErrorMessage, Parse, SYNTAX, arity_error, on_key, scans};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("hash", [
+pub(crate) const ROWS: &[CommandInfo] = &group("hash", [
     row("hdel", -3, Writes, PerItem, Basic, one(DELETE), HASH | FAST,
         |args| on_key(args.next()?, Delete { fields: args.rest() })),
     row("hexists", 3, Reads, Constant, Basic, one(INSPECT), HASH | FAST,
@@ -193,7 +193,7 @@ const REPEATED_DRAWS_MAX: i64 = 1_000_000;
 
 /// Parses the optional count of a command that returns random elements, and the option `with_option` that may
 /// follow it, such as `WITHVALUES`.
-pub fn drawn(args: &mut Args<'_>, with_option: &str) -> Result<(Option<i64>, bool), ErrorMessage> {
+pub(crate) fn drawn(args: &mut Args<'_>, with_option: &str) -> Result<(Option<i64>, bool), ErrorMessage> {
     if args.left() == 0 {
         return Ok((None, false));
     }

@@ -6,7 +6,7 @@ use super::on_key;
 use super::row::*;
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("hyperloglog", [
+pub(crate) const ROWS: &[CommandInfo] = &group("hyperloglog", [
     row("pfadd", -2, Grows, PerItem, Settings, one(INSERT), HYPERLOGLOG | FAST,
         |args| on_key(args.next()?, Add(args.rest()))),
     row("pfcount", -2, Reads, PerItem, Settings, all(READ, READ), HYPERLOGLOG | SLOW,

@@ -9,7 +9,7 @@ use super::{Request, find_whole};
 
 /// Returns the keys of a request with their flags. A key appears as often as the command names it. `name`
 /// includes the subcommand.
-pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'static str)> {
+pub(crate) fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'static str)> {
     let act = request.operation().map(|operation| &operation.act);
     let keys: Vec<&Bytes> = match (request, request.operation()) {
         (Request::Watch { keys }, _) => keys.iter().collect(),

@@ -12,7 +12,7 @@ use super::subcommands::help;
 use super::{ErrorMessage, NOT_AN_INTEGER, Parse, Request, SYNTAX, on_key, scans};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("generic", [
+pub(crate) const ROWS: &[CommandInfo] = &group("generic", [
     row("copy", -3, Grows, Linear, Basic, two(READ, REPLACE), KEYSPACE | SLOW,
         |args| move_or_copy(args, false)),
     row("del", -2, Writes, Linear, Basic, all(REMOVE, REMOVE), KEYSPACE | SLOW, delete),

@@ -13,7 +13,7 @@ use super::{
 };
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("list", [
+pub(crate) const ROWS: &[CommandInfo] = &group("list", [
     row("blmove", 6, Writes, Constant, Basic, two(TAKE, INSERT), LIST | SLOW | BLOCKING,
         |args| blocking_request(move_element(args)?, timeout_ms(args)?)),
     row("blmpop", -5, Writes, PerItem, Basic, movable(TAKE), LIST | SLOW | BLOCKING, blocking_pop_first),
@@ -117,7 +117,7 @@ fn position(args: &mut Args<'_>) -> Result<ListAct, ErrorMessage> {
 }
 
 /// Parses a timeout in seconds into milliseconds. 0 means no timeout and gives `None`.
-pub fn timeout_ms(args: &mut Args<'_>) -> Result<Option<u64>, ErrorMessage> {
+pub(crate) fn timeout_ms(args: &mut Args<'_>) -> Result<Option<u64>, ErrorMessage> {
     let seconds = parse_float(&args.next()?).ok_or("ERR timeout is not a float or out of range")?;
     if seconds < 0.0 {
         return Err("ERR timeout is negative".into());
@@ -129,7 +129,9 @@ pub fn timeout_ms(args: &mut Args<'_>) -> Result<Option<u64>, ErrorMessage> {
 }
 
 /// Parses the first key, the other keys and the timeout that follows them.
-pub fn keys_and_timeout(args: &mut Args<'_>) -> Result<(Bytes, Vec<Bytes>, Option<u64>), ErrorMessage> {
+pub(crate) fn keys_and_timeout(
+    args: &mut Args<'_>,
+) -> Result<(Bytes, Vec<Bytes>, Option<u64>), ErrorMessage> {
     let key = args.next()?;
     let others = (1..args.left()).map(|_| args.next()).collect::<Result<_, _>>()?;
     Ok((key, others, timeout_ms(args)?))
@@ -154,7 +156,7 @@ fn pop_first(args: &mut Args<'_>) -> Result<Operation, ErrorMessage> {
 }
 
 /// Parses an optional `COUNT n` at the end of the command. The default is 1.
-pub fn count(args: &mut Args<'_>) -> Result<u64, ErrorMessage> {
+pub(crate) fn count(args: &mut Args<'_>) -> Result<u64, ErrorMessage> {
     let mut count = 1;
     if args.left() > 0 {
         if !args.takes("count") || args.left() != 1 {

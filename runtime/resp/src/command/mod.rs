@@ -42,7 +42,7 @@ pub use describe::{ALWAYS_ALLOWED, command_docs, command_info, command_list};
 use dkc_kv::channels::LeaderQueryKind;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};
 use dkc_kv::{Score, Value};
-pub use key_uses::key_uses;
+pub(crate) use key_uses::key_uses;
 pub use row::{Access, CATEGORIES, CommandInfo, Complexity, Subcommand};
 pub use scans::matching;
 pub use server::{REDIS_VERSION, info_for_script, time};
@@ -50,14 +50,14 @@ pub use slave::ConnectionCommand;
 pub use table::{COMMANDS, find, find_whole, rows};
 
 /// The `COUNT` of a scan that does not specify one.
-pub const SCAN_COUNT_DEFAULT: u32 = 10;
+pub(crate) const SCAN_COUNT_DEFAULT: u32 = 10;
 /// The maximum length of a command name.
 const NAME_MAX_BYTES: usize = 32;
 /// The maximum number of bytes of the name, and of the arguments, that an "unknown command" error repeats.
 const QUOTED_MAX_BYTES: usize = 128;
 
 /// The error message for an invalid command.
-pub type ErrorMessage = Cow<'static, str>;
+pub(crate) type ErrorMessage = Cow<'static, str>;
 
 /// The result of a command's parser.
 type Parse = Result<Request, ErrorMessage>;

@@ -9,7 +9,7 @@ use super::{ErrorMessage, SYNTAX, score};
 
 /// The meaning of the two bounds of a range.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum BoundKind {
+pub(crate) enum BoundKind {
     Rank,
     Score,
     Lex,
@@ -17,7 +17,7 @@ pub enum BoundKind {
 
 /// The variants of `ZRANGE`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub(crate) enum Form {
     /// `ZRANGE`, whose options choose the bounds and the direction.
     General,
     /// `ZRANGESTORE`, which has the same options except for `WITHSCORES`.
@@ -28,7 +28,7 @@ pub enum Form {
     Descending(BoundKind),
 }
 
-pub struct Range {
+pub(crate) struct Range {
     pub selection: SortedSetRange,
     pub is_reverse: bool,
     pub part: Part,
@@ -36,7 +36,7 @@ pub struct Range {
 }
 
 /// Parses two bounds and the options that follow them.
-pub fn range(args: &mut Args<'_>, form: Form) -> Result<Range, ErrorMessage> {
+pub(crate) fn range(args: &mut Args<'_>, form: Form) -> Result<Range, ErrorMessage> {
     let (first, second) = (args.next()?, args.next()?);
     let (bound_kind, mut is_reverse, is_general) = match form {
         Form::General | Form::Stored => (BoundKind::Rank, false, true),
@@ -81,7 +81,7 @@ pub fn range(args: &mut Args<'_>, form: Form) -> Result<Range, ErrorMessage> {
     Ok(Range { selection, is_reverse, part, with_scores })
 }
 
-pub fn scores(args: &mut Args<'_>, is_reverse: bool) -> Result<SortedSetRange, ErrorMessage> {
+pub(crate) fn scores(args: &mut Args<'_>, is_reverse: bool) -> Result<SortedSetRange, ErrorMessage> {
     let (first, second) = (score_bound(&args.next()?)?, score_bound(&args.next()?)?);
     let (min, max) = if is_reverse { (second, first) } else { (first, second) };
     Ok(SortedSetRange::Scores { min, max })
@@ -96,7 +96,7 @@ fn score_bound(word: &Bytes) -> Result<ScoreBound, ErrorMessage> {
     Ok(ScoreBound { score: score(number), is_exclusive })
 }
 
-pub fn lex(args: &mut Args<'_>, is_reverse: bool) -> Result<SortedSetRange, ErrorMessage> {
+pub(crate) fn lex(args: &mut Args<'_>, is_reverse: bool) -> Result<SortedSetRange, ErrorMessage> {
     let (first, second) = (lex_bound(&args.next()?)?, lex_bound(&args.next()?)?);
     let (min, max) = if is_reverse { (second, first) } else { (first, second) };
     Ok(SortedSetRange::Lex { min, max })

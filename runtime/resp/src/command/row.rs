@@ -3,10 +3,10 @@
 //! *Invariant:* [`row()`] is the only way to make a row and takes every column as an argument, so a command
 //! that lacks a column does not compile. To add a column, add an argument.
 
-pub use Access::*;
-pub use Complexity::*;
+pub(crate) use Access::*;
+pub(crate) use Complexity::*;
 use dkc_kv::Capability;
-pub use dkc_kv::Capability::{Basic, ConditionalDeletes, Scripts, Settings};
+pub(crate) use dkc_kv::Capability::{Basic, ConditionalDeletes, Scripts, Settings};
 
 use super::args::Args;
 use super::slave::{ConnectionCommand, SlaveCommand};
@@ -108,7 +108,7 @@ pub enum Complexity {
 
 /// Defines a command. `categories` leaves out `read` and `write`, which follow from `access`.
 #[expect(clippy::too_many_arguments, reason = "each column is an argument, so that none can be forgotten")]
-pub const fn row(
+pub(crate) const fn row(
     name: &'static str,
     arity: i32,
     access: Access,
@@ -143,7 +143,7 @@ pub const fn row(
 }
 
 /// Defines a command that the slave answers from its own state. The slave checks the arguments.
-pub const fn slave_row(
+pub(crate) const fn slave_row(
     name: &'static str,
     arity: i32,
     access: Access,
@@ -160,7 +160,11 @@ pub const fn slave_row(
 
 /// Defines a command that only exists with a subcommand. `COMMAND` reports `keys` for it, and reports a write
 /// if all its subcommands other than `HELP` write. ACL rules apply to the rows of the subcommands.
-pub const fn container(name: &'static str, keys: Keys, subcommands: &'static [Subcommand]) -> CommandInfo {
+pub(crate) const fn container(
+    name: &'static str,
+    keys: Keys,
+    subcommands: &'static [Subcommand],
+) -> CommandInfo {
     let (mut writers, mut at) = (0, 0);
     while at < subcommands.len() {
         writers += subcommands[at].command.is_write as usize;
@@ -171,12 +175,15 @@ pub const fn container(name: &'static str, keys: Keys, subcommands: &'static [Su
 }
 
 /// Defines a subcommand.
-pub const fn subcommand(command: CommandInfo, help: &'static [&'static str]) -> Subcommand {
+pub(crate) const fn subcommand(command: CommandInfo, help: &'static [&'static str]) -> Subcommand {
     Subcommand { command, help }
 }
 
 /// Puts rows into a group of Redis's command reference.
-pub const fn group<const N: usize>(name: &'static str, mut rows: [CommandInfo; N]) -> [CommandInfo; N] {
+pub(crate) const fn group<const N: usize>(
+    name: &'static str,
+    mut rows: [CommandInfo; N],
+) -> [CommandInfo; N] {
     let mut at = 0;
     while at < N {
         rows[at].group = name;
@@ -226,97 +233,97 @@ pub const CATEGORIES: &str = "keyspace read write set sortedset list hash string
     stream pubsub admin fast slow blocking dangerous connection transaction scripting";
 
 /// A set of ACL categories, with one bit for each word of `CATEGORIES`.
-pub type Categories = u32;
+pub(crate) type Categories = u32;
 
-pub const KEYSPACE: Categories = 1;
+pub(crate) const KEYSPACE: Categories = 1;
 const READ_CATEGORY: Categories = 1 << 1;
 const WRITE_CATEGORY: Categories = 1 << 2;
-pub const SET: Categories = 1 << 3;
-pub const ZSET: Categories = 1 << 4;
-pub const LIST: Categories = 1 << 5;
-pub const HASH: Categories = 1 << 6;
-pub const STRING: Categories = 1 << 7;
-pub const BITMAP: Categories = 1 << 8;
-pub const HYPERLOGLOG: Categories = 1 << 9;
-pub const GEO: Categories = 1 << 10;
-pub const STREAM: Categories = 1 << 11;
-pub const PUBSUB: Categories = 1 << 12;
+pub(crate) const SET: Categories = 1 << 3;
+pub(crate) const ZSET: Categories = 1 << 4;
+pub(crate) const LIST: Categories = 1 << 5;
+pub(crate) const HASH: Categories = 1 << 6;
+pub(crate) const STRING: Categories = 1 << 7;
+pub(crate) const BITMAP: Categories = 1 << 8;
+pub(crate) const HYPERLOGLOG: Categories = 1 << 9;
+pub(crate) const GEO: Categories = 1 << 10;
+pub(crate) const STREAM: Categories = 1 << 11;
+pub(crate) const PUBSUB: Categories = 1 << 12;
 /// As in Redis, every administrative command is also dangerous.
-pub const ADMIN: Categories = (1 << 13) | DANGEROUS;
-pub const FAST: Categories = 1 << 14;
-pub const SLOW: Categories = 1 << 15;
-pub const BLOCKING: Categories = 1 << 16;
-pub const DANGEROUS: Categories = 1 << 17;
-pub const CONNECTION: Categories = 1 << 18;
-pub const TRANSACTION: Categories = 1 << 19;
-pub const SCRIPTING: Categories = 1 << 20;
+pub(crate) const ADMIN: Categories = (1 << 13) | DANGEROUS;
+pub(crate) const FAST: Categories = 1 << 14;
+pub(crate) const SLOW: Categories = 1 << 15;
+pub(crate) const BLOCKING: Categories = 1 << 16;
+pub(crate) const DANGEROUS: Categories = 1 << 17;
+pub(crate) const CONNECTION: Categories = 1 << 18;
+pub(crate) const TRANSACTION: Categories = 1 << 19;
+pub(crate) const SCRIPTING: Categories = 1 << 20;
 
 /// How a command uses a key, in the flags of `COMMAND GETKEYSANDFLAGS`. ACL key patterns are checked against
 /// them: `access` needs the right to read, and every flag but `RO` needs the right to write.
-pub type KeyFlags = &'static str;
+pub(crate) type KeyFlags = &'static str;
 
 /// The command returns facts about the value, but not the value.
-pub const INSPECT: KeyFlags = "RO";
-pub const READ: KeyFlags = "RO access";
-pub const INSERT: KeyFlags = "RW insert";
-pub const UPDATE: KeyFlags = "RW update";
-pub const DELETE: KeyFlags = "RW delete";
-pub const READ_INSERT: KeyFlags = "RW access insert";
-pub const READ_UPDATE: KeyFlags = "RW access update";
+pub(crate) const INSPECT: KeyFlags = "RO";
+pub(crate) const READ: KeyFlags = "RO access";
+pub(crate) const INSERT: KeyFlags = "RW insert";
+pub(crate) const UPDATE: KeyFlags = "RW update";
+pub(crate) const DELETE: KeyFlags = "RW delete";
+pub(crate) const READ_INSERT: KeyFlags = "RW access insert";
+pub(crate) const READ_UPDATE: KeyFlags = "RW access update";
 /// The command returns the data that it deletes.
-pub const TAKE: KeyFlags = "RW access delete";
+pub(crate) const TAKE: KeyFlags = "RW access delete";
 /// The command writes a whole value if the key is absent.
-pub const CREATE: KeyFlags = "OW insert";
+pub(crate) const CREATE: KeyFlags = "OW insert";
 /// The command overwrites the whole value.
-pub const REPLACE: KeyFlags = "OW update";
+pub(crate) const REPLACE: KeyFlags = "OW update";
 /// The command deletes the whole key.
-pub const REMOVE: KeyFlags = "RM delete";
+pub(crate) const REMOVE: KeyFlags = "RM delete";
 
 /// The positions of a command's keys, and their access flags.
-pub struct Keys {
+pub(crate) struct Keys {
     positions: (i32, i32, i32),
     flags: (KeyFlags, KeyFlags),
 }
 
-pub const NO_KEYS: Keys = at((0, 0, 0), READ, READ);
+pub(crate) const NO_KEYS: Keys = at((0, 0, 0), READ, READ);
 
 /// Describes keys at any positions. `first` has the flags of the key that routes the command, and `others`
 /// has the flags of all other keys.
-pub const fn at(positions: (i32, i32, i32), first: KeyFlags, others: KeyFlags) -> Keys {
+pub(crate) const fn at(positions: (i32, i32, i32), first: KeyFlags, others: KeyFlags) -> Keys {
     Keys { positions, flags: (first, others) }
 }
 
 /// The first argument is the only key.
-pub const fn one(flags: KeyFlags) -> Keys {
+pub(crate) const fn one(flags: KeyFlags) -> Keys {
     at((1, 1, 1), flags, flags)
 }
 
 /// The first argument is a key. An option or a count introduces more keys.
-pub const fn one_and(first: KeyFlags, others: KeyFlags) -> Keys {
+pub(crate) const fn one_and(first: KeyFlags, others: KeyFlags) -> Keys {
     at((1, 1, 1), first, others)
 }
 
 /// The key follows a subcommand.
-pub const fn second(flags: KeyFlags) -> Keys {
+pub(crate) const fn second(flags: KeyFlags) -> Keys {
     at((2, 2, 1), flags, flags)
 }
 
 /// The first two arguments are keys.
-pub const fn two(first: KeyFlags, other: KeyFlags) -> Keys {
+pub(crate) const fn two(first: KeyFlags, other: KeyFlags) -> Keys {
     at((1, 2, 1), first, other)
 }
 
 /// All arguments are keys.
-pub const fn all(first: KeyFlags, others: KeyFlags) -> Keys {
+pub(crate) const fn all(first: KeyFlags, others: KeyFlags) -> Keys {
     at((1, -1, 1), first, others)
 }
 
 /// All arguments are keys, except for the timeout at the end.
-pub const fn but_last(flags: KeyFlags) -> Keys {
+pub(crate) const fn but_last(flags: KeyFlags) -> Keys {
     at((1, -2, 1), flags, flags)
 }
 
 /// Only the parser can find the keys, because they follow a count or a keyword.
-pub const fn movable(flags: KeyFlags) -> Keys {
+pub(crate) const fn movable(flags: KeyFlags) -> Keys {
     at((0, 0, 0), flags, flags)
 }

@@ -21,20 +21,24 @@ const DROPPED_BITS: u32 = 9;
 const ANY_NAME: &[u8] = b"*";
 
 /// Parses `SCAN`.
-pub fn of_keys(args: &mut Args<'_>) -> Parse {
+pub(crate) fn of_keys(args: &mut Args<'_>) -> Parse {
     arguments(args, true, &mut |_| false).map(Request::Scan)
 }
 
 /// Parses a scan of one collection. `act` builds the action from the cursor and the count. `in_pairs` says
 /// that a value or a score follows each name in the reply.
-pub fn of_collection<A: Into<Act>>(args: &mut Args<'_>, in_pairs: bool, act: fn(u64, u32) -> A) -> Parse {
+pub(crate) fn of_collection<A: Into<Act>>(
+    args: &mut Args<'_>,
+    in_pairs: bool,
+    act: fn(u64, u32) -> A,
+) -> Parse {
     let key = args.next()?;
     let Scan { cursor, pattern, count, .. } = arguments(args, false, &mut |_| false)?;
     Ok(filtered_request(key, act(tablet_cursor(cursor), count).into(), pattern, in_pairs))
 }
 
 /// Parses `HSCAN`.
-pub fn of_hash(args: &mut Args<'_>) -> Parse {
+pub(crate) fn of_hash(args: &mut Args<'_>) -> Parse {
     let (key, mut has_values) = (args.next()?, true);
     let mut takes_no_values = |args: &mut Args<'_>| {
         let is_taken = args.takes("novalues");

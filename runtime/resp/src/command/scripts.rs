@@ -10,7 +10,7 @@ use super::subcommands::help;
 use super::{Parse, Request};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("scripting", [
+pub(crate) const ROWS: &[CommandInfo] = &group("scripting", [
     row("eval", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
         |args| call(args, ScriptReferenceKind::Source, false)),
     row("eval_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,

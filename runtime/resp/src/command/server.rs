@@ -14,7 +14,7 @@ use super::subcommands::help;
 use super::{ErrorMessage, Parse, Request, has_arity, named, on_key, whole_name};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("server", [
+pub(crate) const ROWS: &[CommandInfo] = &group("server", [
     container("acl", NO_KEYS, ACL),
     slave_row("command", -1, NoData, ServerState, Basic, CONNECTION | SLOW,
         DescribeCommands).with_subcommands(COMMAND),

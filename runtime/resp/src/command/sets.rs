@@ -10,7 +10,7 @@ use super::row::*;
 use super::{ErrorMessage, Parse, SYNTAX, hashes, on_key, scans};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("set", [
+pub(crate) const ROWS: &[CommandInfo] = &group("set", [
     row("sadd", -3, Grows, PerItem, Basic, one(INSERT), SET | FAST,
         |args| on_key(args.next()?, Add { members: args.rest() })),
     row("scard", 2, Reads, Constant, Basic, one(INSPECT), SET | FAST, |args| on_key(args.next()?, Length)),
@@ -71,7 +71,7 @@ fn random(args: &mut Args<'_>) -> Parse {
 }
 
 /// Parses an optional `LIMIT n` at the end of the command. 0 means no limit.
-pub fn limit(args: &mut Args<'_>) -> Result<u64, ErrorMessage> {
+pub(crate) fn limit(args: &mut Args<'_>) -> Result<u64, ErrorMessage> {
     if args.left() == 0 {
         return Ok(0);
     }

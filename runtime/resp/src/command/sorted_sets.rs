@@ -16,7 +16,7 @@ use super::{
 };
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("sorted-set", [
+pub(crate) const ROWS: &[CommandInfo] = &group("sorted-set", [
     row("bzmpop", -5, Writes, Logarithmic, Basic, movable(TAKE), ZSET | SLOW | BLOCKING, blocking_pop_first),
     row("bzpopmax", -3, Writes, Logarithmic, Basic, but_last(TAKE), ZSET | FAST | BLOCKING,
         |args| blocking_pop(args, true)),

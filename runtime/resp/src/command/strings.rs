@@ -11,7 +11,7 @@ use super::{ErrorMessage, Parse, SYNTAX, arity_error, on_key};
 use crate::parse::BULK_MAX_BYTES;
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("string", [
+pub(crate) const ROWS: &[CommandInfo] = &group("string", [
     row("append", 3, Grows, Constant, Basic, one(INSERT), STRING | FAST,
         |args| on_key(args.next()?, Append { value: args.next()? })),
     row("decr", 2, Grows, Constant, Basic, one(READ_UPDATE), STRING | FAST,
@@ -192,7 +192,7 @@ fn set_many_expiring(args: &mut Args<'_>) -> Parse {
 }
 
 /// Parses `EX`, `PX`, `EXAT` or `PXAT`. Returns the unit in milliseconds, and whether the time is absolute.
-pub fn expiry_option(args: &mut Args<'_>) -> Option<(i64, bool)> {
+pub(crate) fn expiry_option(args: &mut Args<'_>) -> Option<(i64, bool)> {
     let all = [("ex", (1000, false)), ("px", (1, false)), ("exat", (1000, true)), ("pxat", (1, true))];
     args.takes_choice(all)
 }

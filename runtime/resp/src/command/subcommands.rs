@@ -8,7 +8,7 @@ use super::row::{Basic, Categories, Constant, NO_KEYS, NoData, Subcommand, row, 
 use super::{ErrorMessage, Parse, Request, find};
 
 /// Defines the subcommand `HELP` of a command.
-pub const fn help(name: &'static str, categories: Categories) -> Subcommand {
+pub(crate) const fn help(name: &'static str, categories: Categories) -> Subcommand {
     subcommand(
         row(name, 2, NoData, Constant, Basic, NO_KEYS, categories, help_text),
         &["HELP", "    Prints this help."],
@@ -31,13 +31,13 @@ fn help_text(args: &mut Args<'_>) -> Parse {
 }
 
 /// Returns the error for a subcommand that the command `name` does not have.
-pub fn unknown(name: &str, word: &[u8]) -> ErrorMessage {
+pub(crate) fn unknown(name: &str, word: &[u8]) -> ErrorMessage {
     let (name, sub) = (name.to_ascii_uppercase(), String::from_utf8_lossy(word));
     format!("ERR unknown subcommand '{sub}'. Try {name} HELP.").into()
 }
 
 /// Returns the error for arguments that a subcommand does not accept.
-pub fn bad_syntax(args: &Args<'_>) -> ErrorMessage {
+pub(crate) fn bad_syntax(args: &Args<'_>) -> ErrorMessage {
     let (name, sub) = (args.command().to_ascii_uppercase(), String::from_utf8_lossy(&args.all[1]));
     format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try {name} HELP.").into()
 }

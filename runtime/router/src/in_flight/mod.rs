@@ -159,12 +159,23 @@ enum NextStep {
 
 impl InFlightCommand {
     /// Makes the first attempt.
-    pub fn begin(shared: &Arc<Shared>, call: Call, started: Instant, batch: Arc<ReplyBatch>, index: usize) {
+    pub(crate) fn begin(
+        shared: &Arc<Shared>,
+        call: Call,
+        started: Instant,
+        batch: Arc<ReplyBatch>,
+        index: usize,
+    ) {
         InFlightCommand::new(shared, call, started, batch, index).send();
     }
 
     /// Makes the first attempt of a write, which takes the reads along.
-    pub fn begin_before(shared: &Arc<Shared>, write: Call, batch: Arc<ReplyBatch>, reads: FollowingReads) {
+    pub(crate) fn begin_before(
+        shared: &Arc<Shared>,
+        write: Call,
+        batch: Arc<ReplyBatch>,
+        reads: FollowingReads,
+    ) {
         let mut command = InFlightCommand::new(shared, write, Instant::now(), batch, 0);
         command.following_reads = Some(Box::new(reads));
         command.send();
@@ -217,7 +228,7 @@ impl InFlightCommand {
 
     /// Makes one attempt. It chooses the server and sends the command, or else schedules a retry or finishes
     /// the command.
-    pub fn send(mut self: Box<Self>) {
+    pub(crate) fn send(mut self: Box<Self>) {
         let reads = self.following_reads.as_mut().and_then(|reads| reads.take_for_attempt());
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
             return self.finish(outcome);

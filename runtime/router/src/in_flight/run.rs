@@ -48,7 +48,7 @@ pub(super) enum LoggedRead {
 
 impl InFlightCommand {
     /// Makes the first attempt of a run.
-    pub fn begin_run(shared: &Arc<Shared>, commands: Vec<Command>, batch: &Arc<ReplyBatch>) {
+    pub(crate) fn begin_run(shared: &Arc<Shared>, commands: Vec<Command>, batch: &Arc<ReplyBatch>) {
         let started = Instant::now();
         let member = |(index, command): (usize, Command)| {
             let (logged_read, command) = match command {

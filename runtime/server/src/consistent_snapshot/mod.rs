@@ -22,7 +22,7 @@
 //! clocks. A barrier that the meta group coordinates would write to every tablet's log, whereas these rounds
 //! only read.
 
-pub mod snapshots;
+pub(crate) mod snapshots;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -67,7 +67,7 @@ const DRAIN_LIMITS: (Duration, Duration) = (Duration::from_millis(500), Duration
 const IN_USE_WINDOW: Duration = Duration::from_secs(20);
 /// A consistent snapshot is dropped after this time without a read. Until then, an interrupted backup can be
 /// resumed.
-pub const IDLE_MAX: Duration = Duration::from_secs(600);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
 /// The interval at which a server drops idle snapshots and reports reads. Together with `ROUND_WAIT`, it must
 /// be shorter than `IN_USE_WINDOW`.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -365,7 +365,7 @@ impl ConsistentSnapshots {
     /// Periodically drops consistent snapshots and single-tablet snapshots that are idle, and frees the
     /// change feed's buffer once no consumer needs it. Returns when the `ConsistentSnapshots` has been
     /// dropped.
-    pub async fn keep_tidy(snapshots: Weak<ConsistentSnapshots>) {
+    pub(crate) async fn keep_tidy(snapshots: Weak<ConsistentSnapshots>) {
         loop {
             worker::sleep(IDLE_POLL_INTERVAL).await;
             let Some(snapshots) = snapshots.upgrade() else { return };

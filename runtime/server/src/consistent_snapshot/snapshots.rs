@@ -49,7 +49,7 @@ pub struct SnapshotId {
 }
 
 /// A snapshot that this server keeps, and its tablet.
-pub type LocalSnapshot = (TabletId, Arc<FrozenTabletReader>);
+pub(crate) type LocalSnapshot = (TabletId, Arc<FrozenTabletReader>);
 
 pub struct Snapshots {
     replicas: Arc<Replicas>,
@@ -70,7 +70,7 @@ impl Snapshots {
     }
 
     /// Like [`Self::take`], for the tablet that has this slot.
-    pub async fn take_slot(&self, ring: &RingMap, slot: SlotId) -> Option<SnapshotId> {
+    pub(crate) async fn take_slot(&self, ring: &RingMap, slot: SlotId) -> Option<SnapshotId> {
         let place = ring.place_of_slot(slot);
         let arguments = [place.tablet.0.to_be_bytes(), slot.0.to_be_bytes()].concat();
         let mut voters = place.voters.clone();
@@ -112,11 +112,11 @@ impl Snapshots {
     }
 
     /// Drops a snapshot that this server keeps. Returns `None` if it is gone already.
-    pub fn drop_local(&self, number: u64) -> Option<()> {
+    pub(crate) fn drop_local(&self, number: u64) -> Option<()> {
         self.kept.lock().remove(&number).map(drop)
     }
 
-    pub fn drop_idle(&self) {
+    pub(crate) fn drop_idle(&self) {
         self.kept.lock().retain(|_, (_, used_at)| used_at.elapsed() <= IDLE_MAX);
     }
 

@@ -73,7 +73,12 @@ fn exported_page((records, next): Page) -> ControlReply {
 }
 
 impl ServerControl {
-    pub async fn export(&self, namespace: Namespace, prefix: &Blob, cursor: Option<&str>) -> ControlReply {
+    pub(crate) async fn export(
+        &self,
+        namespace: Namespace,
+        prefix: &Blob,
+        cursor: Option<&str>,
+    ) -> ControlReply {
         let page = async {
             let prefix = prefix.to_bytes().map_err(|error| DataRequestError::Bad(error.to_string()))?;
             let place = cursor.map_or(Ok(ExportPosition::default()), ExportPosition::parse)?;
@@ -83,7 +88,7 @@ impl ServerControl {
     }
 
     /// Answers [`dkc_cluster::control::ControlRequest::ExportKeys`].
-    pub async fn export_keys(
+    pub(crate) async fn export_keys(
         &self,
         namespace: Namespace,
         keys: &[Blob],
@@ -233,7 +238,7 @@ impl ServerControl {
 
 impl KeyReadResult {
     /// Builds a page from this result. `at` is the cursor after the key.
-    pub fn into_page(self, at: Cursor) -> Page {
+    pub(crate) fn into_page(self, at: Cursor) -> Page {
         match self {
             // Leave out empty parts. A list whose length is a multiple of the part size ends with one.
             KeyReadResult::Record(record, within) if !record.content.is_empty() => {
@@ -266,7 +271,7 @@ pub(super) struct ReadStop {
 }
 
 impl ExportSource<'_> {
-    pub async fn read(&self, read: Read) -> Result<Reply, DataRequestError> {
+    pub(crate) async fn read(&self, read: Read) -> Result<Reply, DataRequestError> {
         match self {
             ExportSource::Now(router) => Ok(router.execute(Command::Read(read)).await?),
             ExportSource::Frozen(snapshot) => {
@@ -287,7 +292,7 @@ impl ExportSource<'_> {
     }
 
     /// In a tablet that has lost rows, leaves out a key, or the rest of a collection, that cannot be read.
-    pub fn skip_if_lost(
+    pub(crate) fn skip_if_lost(
         &self,
         key: &Key,
         found: Result<KeyReadResult, DataRequestError>,
@@ -300,7 +305,7 @@ impl ExportSource<'_> {
     }
 
     /// Removes the marks of a migration from an upstream, which only a backup needs.
-    pub async fn without_marks(
+    pub(crate) async fn without_marks(
         &self,
         namespace: &Namespace,
         records: Vec<ExportedRecord>,
@@ -322,7 +327,7 @@ impl ExportSource<'_> {
 
     /// Reads these keys in order and skips missing ones. Stops early, with a `ReadStop`, when the page is
     /// full or a collection cannot be read in one step.
-    pub async fn read_all(
+    pub(crate) async fn read_all(
         &self,
         tablet: TabletId,
         namespace: &Namespace,
@@ -375,7 +380,7 @@ impl ExportSource<'_> {
 
     /// Reads elements of a collection, from its beginning or from where the previous part ended. Returns
     /// `Changed` if the collection is gone or was modified after the previous part.
-    pub async fn part(
+    pub(crate) async fn part(
         &self,
         key: &Key,
         from: Option<&CollectionProgress>,
@@ -497,7 +502,7 @@ fn unexpected_reply(key: &Key, answers: &[Value]) -> DataRequestError {
 
 impl ExportPosition {
     /// Formats the position as the key cursor, followed by the progress within a collection, if any.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text = self.at.text();
         if let Some(CollectionProgress { key, version, position, attempts, snapshot }) = &self.within {
             text += &format!(":{}:{version}:{}:{attempts}", hex::encode(key), position.number);
@@ -511,7 +516,7 @@ impl ExportPosition {
         text
     }
 
-    pub fn parse(text: &str) -> Result<ExportPosition, DataRequestError> {
+    pub(crate) fn parse(text: &str) -> Result<ExportPosition, DataRequestError> {
         let second_colon = text.match_indices(':').nth(1).map(|(at, _)| at);
         let (cursor, within) = text.split_at(second_colon.unwrap_or(text.len()));
         let within = match within.strip_prefix(':') {

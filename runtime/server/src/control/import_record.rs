@@ -24,12 +24,12 @@ pub(super) struct RecordWriter<'r> {
 }
 
 impl<'r> RecordWriter<'r> {
-    pub fn new(record: &'r ExportedRecord, writes: Vec<Write>) -> Self {
+    pub(crate) fn new(record: &'r ExportedRecord, writes: Vec<Write>) -> Self {
         RecordWriter { record, writes: writes.into(), guard: None }
     }
 
     /// Guards the record if it is a collection. `previous` applies only if the record continues its key.
-    pub fn guarded(mut self, previous: Option<&ImportGuard>) -> Self {
+    pub(crate) fn guarded(mut self, previous: Option<&ImportGuard>) -> Self {
         let record = self.record;
         let of_fields = match &record.content {
             ExportedContent::String(_) => return self,
@@ -45,7 +45,7 @@ impl<'r> RecordWriter<'r> {
     }
 
     /// Returns the next write. A write that has no room for two more copies of its key is not guarded.
-    pub fn next_write(&mut self, value_max_bytes: usize) -> Option<Write> {
+    pub(crate) fn next_write(&mut self, value_max_bytes: usize) -> Option<Write> {
         let Some(guard) = &self.guard else { return self.writes.pop_front() };
         let write = self.writes.front()?;
         let mut guarded = write.clone();
@@ -60,7 +60,7 @@ impl<'r> RecordWriter<'r> {
     }
 
     /// Takes the reply to the last write. Returns false if the key already existed and is kept.
-    pub fn accept(&mut self, reply: Reply) -> Result<bool, DataRequestError> {
+    pub(crate) fn accept(&mut self, reply: Reply) -> Result<bool, DataRequestError> {
         if let Some(guard) = &mut self.guard {
             if guard.version.take().is_some() && matches!(reply, Reply::Value(Value::NilArray)) {
                 // An expiry changes the version too. The write is then repeated without watching the key.

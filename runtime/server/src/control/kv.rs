@@ -49,12 +49,12 @@ fn check_command(command: &Command) -> Result<(), DataRequestError> {
 }
 
 impl ServerControl {
-    pub async fn data(&self, request: DataRequest) -> ControlReply {
+    pub(crate) async fn data(&self, request: DataRequest) -> ControlReply {
         self.try_data(request).await.map_or_else(error_reply, ControlReply::Data)
     }
 
     /// Answers [`dkc_cluster::control::ControlRequest::Execute`].
-    pub async fn execute(&self, commands: &[Blob]) -> ControlReply {
+    pub(crate) async fn execute(&self, commands: &[Blob]) -> ControlReply {
         if commands.len() > COMMANDS_MAX {
             return ControlReply::refusal(format!("at most {COMMANDS_MAX} commands"));
         }
@@ -259,11 +259,11 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         format!("{}:{}", self.tablet, hex::encode(&self.after))
     }
 
-    pub fn parse(cursor: &[u8]) -> Result<Cursor, DataRequestError> {
+    pub(crate) fn parse(cursor: &[u8]) -> Result<Cursor, DataRequestError> {
         let text = String::from_utf8_lossy(cursor);
         let parse = || {
             let (tablet, after) = text.split_once(':')?;

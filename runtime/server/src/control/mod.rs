@@ -20,12 +20,12 @@ use dkc_node::config;
 use dkc_node::control::{Handler, reloaded};
 use dkc_router::Router;
 use futures::future::BoxFuture;
-pub use snapshot::page_of_salvaged;
+pub(crate) use snapshot::page_of_salvaged;
 
 use crate::roll_call;
 use crate::server::Server;
 
-pub struct ServerControl {
+pub(crate) struct ServerControl {
     pub server: Arc<Server>,
     pub router: Router,
     /// Limits the groups of records that all imports together have in flight.
@@ -33,7 +33,7 @@ pub struct ServerControl {
 }
 
 impl ServerControl {
-    pub fn new(server: Arc<Server>, router: Router) -> ServerControl {
+    pub(crate) fn new(server: Arc<Server>, router: Router) -> ServerControl {
         ServerControl { server, router, import_groups: tokio::sync::Semaphore::new(import::GROUPS_AT_ONCE) }
     }
 }

@@ -7,7 +7,7 @@ use dkc_raft::RepairError;
 use super::ServerControl;
 
 impl ServerControl {
-    pub async fn replica(&self, tablet: TabletId, request: ReplicaRequest) -> ControlReply {
+    pub(crate) async fn replica(&self, tablet: TabletId, request: ReplicaRequest) -> ControlReply {
         let Some(group) = self.server.replicas().get(tablet.group()) else {
             return ControlReply::refusal(format!("the server has no replica of tablet {tablet}"));
         };

@@ -28,7 +28,7 @@ impl From<ConsistentSnapshotError> for DataRequestError {
 }
 
 impl ServerControl {
-    pub async fn take_snapshot(&self, id: u64) -> ControlReply {
+    pub(crate) async fn take_snapshot(&self, id: u64) -> ControlReply {
         match self.server.cuts().take(id).await {
             Ok((id, parts)) => ControlReply::Cut {
                 id,
@@ -40,12 +40,17 @@ impl ServerControl {
         }
     }
 
-    pub async fn release_snapshot(&self, id: u64) -> ControlReply {
+    pub(crate) async fn release_snapshot(&self, id: u64) -> ControlReply {
         self.server.cuts().end(id).await;
         ControlReply::Ok
     }
 
-    pub async fn snapshot_page(&self, id: u64, tablet: TabletId, cursor: Option<&str>) -> ControlReply {
+    pub(crate) async fn snapshot_page(
+        &self,
+        id: u64,
+        tablet: TabletId,
+        cursor: Option<&str>,
+    ) -> ControlReply {
         let open = match self.server.cuts().open(id, tablet) {
             Ok(open) => open,
             Err(error) => return open_error_reply(error),
@@ -59,7 +64,7 @@ impl ServerControl {
             .unwrap_or_else(|error| ControlReply::refusal(error.to_string()))
     }
 
-    pub async fn snapshot_page_of(
+    pub(crate) async fn snapshot_page_of(
         &self,
         id: u64,
         tablet: TabletId,
@@ -93,7 +98,7 @@ fn page_reply(page: Result<SnapshotPage, DataRequestError>) -> ControlReply {
 
 /// Reads a page of a stopped server's tablet for a recovery. Only records in `slots` are returned.
 /// The flag says whether the replica has lost rows.
-pub async fn page_of_salvaged(
+pub(crate) async fn page_of_salvaged(
     open: (&FrozenTabletReader, bool),
     tablet: TabletId,
     slots: &[SlotRange],

@@ -16,7 +16,7 @@ const MODE: u32 = 0o644;
 const UNKNOWN: u64 = 0;
 
 /// Returns the number, which the first start creates. A failure, such as a full disk, prevents no start.
-pub fn load(directory: &Path) -> u64 {
+pub(crate) fn load(directory: &Path) -> u64 {
     // A simulated server has no directory.
     if cfg!(feature = "simulation") {
         return UNKNOWN;

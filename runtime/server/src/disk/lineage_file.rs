@@ -10,13 +10,13 @@ use dkc_platform::durable_file;
 const MODE: u32 = 0o644;
 
 /// Returns the contents of the file, or `None` if it does not exist.
-pub fn read(directory: &Path) -> io::Result<Option<String>> {
+pub(crate) fn read(directory: &Path) -> io::Result<Option<String>> {
     let bytes = durable_file::if_exists(std::fs::read(directory.join(layout::LINEAGE)))?;
     // Invalid UTF-8 is not an error here, because the checksum detects corruption.
     Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Replaces the file atomically. It is durable when this function returns.
-pub fn write(directory: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn write(directory: &Path, text: &str) -> io::Result<()> {
     durable_file::replace(&directory.join(layout::LINEAGE), text.as_bytes(), MODE)
 }

@@ -14,7 +14,7 @@ const LOG_QUEUE_SIXTEENTHS: u64 = 2;
 const GROUP_CACHE_BYTES_MIN: u64 = 64 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MemorySplit {
+pub(crate) struct MemorySplit {
     /// The budget for applied rows that are not yet ingested (written to the state store's files). It covers
     /// both the growing memtable and the frozen memtable that is being written.
     pub memtable_bytes: u64,
@@ -30,12 +30,12 @@ pub struct MemorySplit {
 }
 
 /// Returns the memory budget for writes that are not yet applied.
-pub fn queue_bytes(parameters: &Parameters) -> u64 {
+pub(crate) fn queue_bytes(parameters: &Parameters) -> u64 {
     parameters.memory_bytes / 16 * LOG_QUEUE_SIXTEENTHS
 }
 
 impl MemorySplit {
-    pub fn new(parameters: &Parameters, role: &ServerRole) -> MemorySplit {
+    pub(crate) fn new(parameters: &Parameters, role: &ServerRole) -> MemorySplit {
         let sixteenths = |count: u64| parameters.memory_bytes / 16 * count;
         let groups = u64::from(role.tablets) + 1;
         MemorySplit {

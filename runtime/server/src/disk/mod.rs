@@ -9,8 +9,8 @@ mod lineage_file;
 #[cfg(feature = "simulation")]
 #[path = "simulated_lineage_file.rs"]
 mod lineage_file;
-pub mod lineage_store;
-pub mod memory;
+pub(crate) mod lineage_store;
+pub(crate) mod memory;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -113,7 +113,7 @@ impl Disk {
 
     /// Opens the log and the state store without recording a server start in the lineage. This blocks the
     /// thread. It serves a recovery, so it gives up the rows that the disk keeps failing to read.
-    pub fn open_log_and_store(
+    pub(crate) fn open_log_and_store(
         directory: &Path,
         config: &NodeConfig,
         role: &ServerRole,
@@ -155,7 +155,7 @@ impl Disk {
         &self.lineage
     }
 
-    pub fn log_usage(&self) -> LogUsage {
+    pub(crate) fn log_usage(&self) -> LogUsage {
         self.log.usage()
     }
 

@@ -18,7 +18,7 @@ const PROPOSE_WAIT: Duration = Duration::from_secs(2);
 
 /// Proposes the address until the meta group accepts it. A server whose address was changed does this at
 /// every start, even if its own copy of the ring map already has the address, because that copy may be stale.
-pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transport: Arc<Transport>) {
+pub(crate) async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transport: Arc<Transport>) {
     let command = MetaCommand::Moved { node: meta.node(), address };
     loop {
         let others = transport.others();

@@ -12,12 +12,17 @@ const NO_PROGRESS_MAX: Duration = Duration::from_secs(60);
 
 /// The smallest backlog of each awaited replica, and the time at which it was reported.
 #[derive(Default)]
-pub struct ApplyWaits(BTreeMap<(TabletId, NodeId), (u64, Instant)>);
+pub(crate) struct ApplyWaits(BTreeMap<(TabletId, NodeId), (u64, Instant)>);
 
 impl ApplyWaits {
     /// Records how many entries a replica must still apply, and returns whether the merge waits for it.
     /// `backlog` is `None` if the replica has not answered, which neither starts nor ends a wait.
-    pub fn must_wait(&mut self, replica: (TabletId, NodeId), backlog: Option<u64>, now: Instant) -> bool {
+    pub(crate) fn must_wait(
+        &mut self,
+        replica: (TabletId, NodeId),
+        backlog: Option<u64>,
+        now: Instant,
+    ) -> bool {
         if backlog == Some(0) {
             self.0.remove(&replica);
         } else if let Some(backlog) = backlog

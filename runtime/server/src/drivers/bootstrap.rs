@@ -34,7 +34,7 @@ const INITIALISE_META_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The body of a `PeerControl` that asks the receiver to initialise the meta group if it is one of its
 /// voters.
-pub const BEGIN_META: &[u8] = b"\x01begin-meta";
+pub(crate) const BEGIN_META: &[u8] = b"\x01begin-meta";
 /// The prefix of a `PeerControl` that lists identities and access ids for the receiver to refuse.
 const BAR_PREFIX: &[u8] = b"\x01barred";
 
@@ -170,7 +170,7 @@ impl Bootstrapper {
     }
 
     /// Handles [`BEGIN_META`] from another server.
-    pub async fn begin_meta_if_voter(&self) -> Result<(), BootstrapError> {
+    pub(crate) async fn begin_meta_if_voter(&self) -> Result<(), BootstrapError> {
         let voters = self.first_voters()?;
         if voters.contains(&self.local.id()) { self.initialise_meta_here(&voters).await } else { Ok(()) }
     }

@@ -21,7 +21,7 @@ const ROOM_SEGMENTS_MIN: u64 = 8;
 /// followers once the log has a third of that space.
 const SPACE_DIVISOR: u64 = 6;
 
-pub async fn keep_followers_close(local: Arc<LocalNode>, disk: Arc<Disk>, replicas: Arc<Replicas>) {
+pub(crate) async fn keep_followers_close(local: Arc<LocalNode>, disk: Arc<Disk>, replicas: Arc<Replicas>) {
     loop {
         worker::tick(POLL_INTERVAL).await;
         let (tablets, parameters) = (replicas.tablets(), local.parameters());

@@ -14,7 +14,7 @@ use crate::state::liveness::Liveness;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A change counts as recorded only once the meta group has a leader, so the death of that leader is too.
-pub async fn note_absences(meta: &Group, ring: &KnownRing, liveness: &Liveness) {
+pub(crate) async fn note_absences(meta: &Group, ring: &KnownRing, liveness: &Liveness) {
     let (mut seen_up, mut absent) = (BTreeSet::new(), BTreeSet::new());
     loop {
         worker::tick(POLL_INTERVAL).await;
@@ -34,7 +34,7 @@ pub async fn note_absences(meta: &Group, ring: &KnownRing, liveness: &Liveness) 
     }
 }
 
-pub async fn note_merges(meta: Arc<Group>) {
+pub(crate) async fn note_merges(meta: Arc<Group>) {
     let mut state = meta.machine.meta();
     let mut was_merging = state.borrow().merge().is_some();
     while worker::idle(state.changed()).await.is_ok() {

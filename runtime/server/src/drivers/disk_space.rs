@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// repeat the announcement, because other servers let it expire, and servers that were down have missed it.
 const DECLINE_INTERVAL: Duration = Duration::from_secs(2);
 
-pub async fn watch_disk(
+pub(crate) async fn watch_disk(
     disk: Arc<Disk>,
     leadership: Arc<Leadership>,
     liveness: Arc<Liveness>,

@@ -20,7 +20,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Drops the replicas that the ring map does not assign to this node. It asks the meta group for permission
 /// before each drop, and reports the finished drops to it.
-pub async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaState) {
+pub(crate) async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaState) {
     let Some(ring) = state.ring() else { return };
     let mut unwanted = replicas.on_disk();
     meta.own_places(ring).iter().for_each(|place| _ = unwanted.remove(&place.tablet));

@@ -43,7 +43,7 @@ struct Sweep {
     rests_until: Option<Instant>,
 }
 
-pub async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Router) {
+pub(crate) async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Router) {
     let (mut sweeps, mut known) = (BTreeMap::<(GroupId, Namespace), Sweep>::new(), BTreeMap::new());
     loop {
         let groups = replicas.tablets();

@@ -36,7 +36,7 @@ const FIRST_EPOCH: u32 = 1;
 
 /// Returns the servers to which this server may connect. These are the members of the ring map, or the
 /// configured servers while there is no map.
-pub fn targets(config: &NodeConfig, ring: Option<&RingMap>, own: NodeId) -> BTreeMap<NodeId, Target> {
+pub(crate) fn targets(config: &NodeConfig, ring: Option<&RingMap>, own: NodeId) -> BTreeMap<NodeId, Target> {
     let configured = config.servers.iter().map(|s| (s.node_id, s.node_uuid, &s.address));
     let known = ring.into_iter().flat_map(|ring| ring.nodes.iter().map(|n| (n.node_id, n.uuid, &n.address)));
     // Ignore the configuration once there is a map, because it may list servers that have left.
@@ -48,7 +48,7 @@ pub fn targets(config: &NodeConfig, ring: Option<&RingMap>, own: NodeId) -> BTre
         .gather()
 }
 
-pub struct MetaFollower {
+pub(crate) struct MetaFollower {
     pub local: Arc<LocalNode>,
     pub meta: Arc<MetaGroup>,
     pub ring: Arc<KnownRing>,
@@ -63,7 +63,7 @@ impl MetaFollower {
     /// Adopts every new ring map. Run this in a task separate from [`Self::keep_groups`], which can wait for
     /// the disk or the meta group. New maps must not wait that long, because this server refuses a tablet's
     /// requests while its map has an old epoch for that tablet.
-    pub async fn keep_ring_map(self: Arc<Self>) {
+    pub(crate) async fn keep_ring_map(self: Arc<Self>) {
         let mut meta = self.meta.subscribe();
         while !Mutant::RingMapWaitsForDrops.is_active() {
             let state = meta.borrow_and_update().clone();
@@ -76,7 +76,7 @@ impl MetaFollower {
 
     /// Opens and drops groups after every change of the meta state. Each round also initialises tablets
     /// during bootstrap and updates the members of the meta group.
-    pub async fn keep_groups(self: Arc<Self>) {
+    pub(crate) async fn keep_groups(self: Arc<Self>) {
         let (mut meta, mut new_tablets) = (self.meta.subscribe(), self.replicas.births());
         loop {
             new_tablets.borrow_and_update();
@@ -113,7 +113,7 @@ impl MetaFollower {
 
     /// Adopts the ring map and opens the replicas that it assigns to this server, as well as the local
     /// children of running splits.
-    pub async fn open_groups(&self, state: &MetaState) {
+    pub(crate) async fn open_groups(&self, state: &MetaState) {
         self.adopt_ring_map(state);
         let Some(ring) = state.ring() else { return };
         let own = self.meta.own_places(ring);

@@ -28,7 +28,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// servers for each request.
 const REPLY_CACHE_TTL: Duration = Duration::from_millis(250);
 
-pub struct Gossip {
+pub(crate) struct Gossip {
     node: NodeId,
     liveness: Arc<Liveness>,
     loads: Arc<ServerLoads>,
@@ -37,7 +37,7 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    pub fn new(
+    pub(crate) fn new(
         node: NodeId,
         liveness: Arc<Liveness>,
         loads: Arc<ServerLoads>,
@@ -48,7 +48,7 @@ impl Gossip {
 
     /// Keeps asking a voter of the meta group for gossip while this server's peer set lacks some servers.
     /// Never returns.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         // Each server asks a different voter first, depending on its id, to spread the load. It moves to the
         // next voter only when it gets no usable answer.
         let mut next_voter = self.node.0 as usize;
@@ -87,7 +87,7 @@ impl Gossip {
     }
 
     /// Answers a request for gossip. Returns `None` for other messages.
-    pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
+    pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
         if body != GOSSIP_REQUEST {
             return None;
         }

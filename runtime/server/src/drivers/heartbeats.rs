@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// For each peer, the arrival time of its last beat (a server-level heartbeat) and the id of the process that
 /// sent it.
-pub struct Beats {
+pub(crate) struct Beats {
     /// A random id of this process. It is sent in each beat, so that peers notice a restart.
     pub run: u64,
     received: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
@@ -23,13 +23,13 @@ impl Default for Beats {
 }
 
 impl Beats {
-    pub fn record(&self, process: LeaderProcess, now: Instant) {
+    pub(crate) fn record(&self, process: LeaderProcess, now: Instant) {
         let mut received = self.received.lock();
         received.insert(process.leader, (process.run, now));
     }
 
     /// Returns whether the leader's last beat is missing, older than `timeout`, or from another process.
-    pub fn is_missed(&self, process: LeaderProcess, now: Instant, timeout: Duration) -> bool {
+    pub(crate) fn is_missed(&self, process: LeaderProcess, now: Instant, timeout: Duration) -> bool {
         let received = self.received.lock();
         received.get(&process.leader).is_none_or(|(run, at)| *run != process.run || now > *at + timeout)
     }

@@ -130,7 +130,7 @@ fn decode_leader_process(rest: &mut &[u8]) -> Option<LeaderProcess> {
     (rest.len() >= 16).then(|| LeaderProcess { leader: NodeId(rest.get_u64()), run: rest.get_u64() })
 }
 
-pub struct Hibernator {
+pub(crate) struct Hibernator {
     pub local: Arc<LocalNode>,
     pub meta: Arc<MetaGroup>,
     pub replicas: Arc<Replicas>,
@@ -143,7 +143,7 @@ pub struct Hibernator {
 impl Hibernator {
     /// Sends beats, wakes the groups whose leader's beats are missing, and makes the awake clock tick. Never
     /// returns.
-    pub async fn keep_beating(self: Arc<Self>) {
+    pub(crate) async fn keep_beating(self: Arc<Self>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let timeout = self.random_beat_timeout();
         // This interval fits two beats into the shortest election timeout. With the default parameters it
@@ -212,7 +212,7 @@ impl Hibernator {
     }
 
     /// Hibernates the idle groups that this server leads. Never returns.
-    pub async fn keep_hibernating(self: Arc<Self>) {
+    pub(crate) async fn keep_hibernating(self: Arc<Self>) {
         let mut idleness: BTreeMap<GroupId, Idleness> = BTreeMap::new();
         // The learners that were down when the meta group began to hibernate.
         let mut absent: BTreeSet<NodeId> = BTreeSet::new();
@@ -324,7 +324,7 @@ impl Hibernator {
     }
 
     /// Answers a beat or a request to hibernate. Returns `None` for other messages.
-    pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
+    pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
         if let Some(mut rest) = body.strip_prefix(BEAT) {
             self.beats.record(decode_leader_process(&mut rest)?, self.now());
             return Some(Bytes::new());
@@ -338,7 +338,7 @@ impl Hibernator {
     }
 
     /// Returns the number of hibernating groups on this server.
-    pub fn hibernating_groups(&self) -> usize {
+    pub(crate) fn hibernating_groups(&self) -> usize {
         self.replicas.all().iter().filter(|group| group.hibernation.hibernating_under().is_some()).count()
     }
 }

@@ -8,7 +8,7 @@ use dkc_platform::worker;
 use dkc_router::Router;
 use dkc_services::key_events::{Outbox, PendingEvents};
 
-pub async fn publish_key_events(outbox: &Outbox, router: Router) {
+pub(crate) async fn publish_key_events(outbox: &Outbox, router: Router) {
     loop {
         let PendingEvents { mut events, mut lost, .. } = worker::idle(outbox.take()).await;
         events.sort_by(|one, other| one.namespace.cmp(&other.namespace));

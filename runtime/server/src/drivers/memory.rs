@@ -9,7 +9,7 @@ use dkc_platform::worker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub async fn keep_within(memory_bytes: u64) {
+pub(crate) async fn keep_within(memory_bytes: u64) {
     loop {
         worker::tick(POLL_INTERVAL).await;
         if resident_bytes() > memory_bytes {

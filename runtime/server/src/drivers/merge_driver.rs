@@ -68,7 +68,7 @@ enum MergeStepError {
     Slow,
 }
 
-pub struct MergeDriver {
+pub(crate) struct MergeDriver {
     pub local: Arc<LocalNode>,
     pub meta: Arc<MetaGroup>,
     pub replicas: Arc<Replicas>,
@@ -79,7 +79,7 @@ pub struct MergeDriver {
 
 impl MergeDriver {
     /// Performs the steps that the meta state requires of this server, until the meta group closes.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut meta = self.meta.subscribe();
         let (mut schedule, mut tidy_at) = (VoterChangeSchedule::default(), Instant::now());
         loop {

@@ -24,12 +24,12 @@ const BURST_MOVES_MAX: usize = 16;
 
 /// The time of each tablet's voter change in one merge. A query for another merge replaces the schedule.
 #[derive(Default)]
-pub struct VoterChangeSchedule(Option<(RingVersion, BTreeMap<TabletId, Instant>)>);
+pub(crate) struct VoterChangeSchedule(Option<(RingVersion, BTreeMap<TabletId, Instant>)>);
 
 impl VoterChangeSchedule {
     /// Returns the earliest time at which the tablet may change its voters. Each server computes the schedule
     /// itself, and counts the turns from its first call for this merge.
-    pub fn earliest_for(&mut self, merge: &Merge, tablet: TabletId, now: Instant) -> Instant {
+    pub(crate) fn earliest_for(&mut self, merge: &Merge, tablet: TabletId, now: Instant) -> Instant {
         self.0.take_if(|(id, _)| *id != merge.id);
         let (_, turns) = self.0.get_or_insert_with(|| (merge.id, plan(&merge.moves, now)));
         turns.get(&tablet).copied().unwrap_or(now)

@@ -20,7 +20,7 @@ const LAG_MAX_ENTRIES: u64 = 64;
 
 /// Makes at most one membership change, if this server leads the meta group. Later calls retry a failed
 /// change.
-pub async fn keep_meta_members(meta: &MetaGroup, leadership: &Leadership, state: &MetaState) {
+pub(crate) async fn keep_meta_members(meta: &MetaGroup, leadership: &Leadership, state: &MetaState) {
     let Some(ring) = state.ring() else { return };
     if !meta.group().is_leader() {
         return;

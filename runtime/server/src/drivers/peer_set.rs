@@ -19,7 +19,7 @@ use crate::state::replicas::Replicas;
 /// updates the peer set at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct PeerSetKeeper {
+pub(crate) struct PeerSetKeeper {
     pub ring: Arc<KnownRing>,
     pub meta: Arc<MetaGroup>,
     pub replicas: Arc<Replicas>,
@@ -28,7 +28,7 @@ pub struct PeerSetKeeper {
 
 impl PeerSetKeeper {
     /// Computes the peer set immediately, and returns a future that keeps it current.
-    pub fn start(self) -> impl Future<Output = ()> {
+    pub(crate) fn start(self) -> impl Future<Output = ()> {
         let (mut ring, mut members) = (self.ring.subscribe(), self.meta.group().role_changes());
         let mut placed = self.ring_peers(ring.borrow_and_update().as_deref());
         self.update_peer_set(&placed);

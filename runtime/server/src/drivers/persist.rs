@@ -28,14 +28,14 @@ const TUNING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after an ingestion that failed because the disk was full.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-pub struct Persister {
+pub(crate) struct Persister {
     pub local: Arc<LocalNode>,
     pub disk: Arc<Disk>,
     pub replicas: Arc<Replicas>,
 }
 
 impl Persister {
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut retry = Retry::unlimited(RETRY_PAUSE);
         loop {
             tokio::select! {

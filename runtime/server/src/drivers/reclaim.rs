@@ -16,7 +16,7 @@ use crate::state::replicas::Replicas;
 /// alive, or disk space may have become free.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {
+pub(crate) async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {
     let store = disk.store();
     loop {
         let since = Instant::now();

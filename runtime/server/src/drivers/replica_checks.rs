@@ -31,18 +31,18 @@ const REBUILD_PAUSE: Duration = Duration::from_secs(5);
 /// A background comparison needs room for this fraction (1/n) of the server's data, beyond the reserve.
 const COMPARISON_ROOM_DIVISOR: u64 = 10;
 
-pub struct ReplicaChecks {
+pub(crate) struct ReplicaChecks {
     replicas: Arc<Replicas>,
     comparisons: AtomicU64,
     rebuilds: AtomicU64,
 }
 
 impl ReplicaChecks {
-    pub fn new(replicas: Arc<Replicas>) -> ReplicaChecks {
+    pub(crate) fn new(replicas: Arc<Replicas>) -> ReplicaChecks {
         ReplicaChecks { replicas, comparisons: AtomicU64::new(0), rebuilds: AtomicU64::new(0) }
     }
 
-    pub fn problems(&self) -> ReplicaProblems {
+    pub(crate) fn problems(&self) -> ReplicaProblems {
         let tablets = self.replicas.tablets();
         ReplicaProblems {
             stopped: tablets.iter().filter_map(|group| group.stopped()).collect(),
@@ -58,7 +58,7 @@ impl ReplicaChecks {
     }
 
     /// The number of comparisons that this server has completed since it started.
-    pub fn comparisons(&self) -> u64 {
+    pub(crate) fn comparisons(&self) -> u64 {
         self.comparisons.load(Ordering::Relaxed)
     }
 
@@ -67,7 +67,11 @@ impl ReplicaChecks {
         self.rebuilds.load(Ordering::Relaxed)
     }
 
-    pub async fn compare(&self, group: &Group, is_background: bool) -> Result<Comparison, RepairError> {
+    pub(crate) async fn compare(
+        &self,
+        group: &Group,
+        is_background: bool,
+    ) -> Result<Comparison, RepairError> {
         let comparison = group.compare(is_background).await?;
         self.comparisons.fetch_add(1, Ordering::Relaxed);
         Ok(comparison)
@@ -75,7 +79,7 @@ impl ReplicaChecks {
 
     /// Answers another server's message about comparing or repairing a replica. The answer is empty if that
     /// replica is not open here. Returns `None` for other messages.
-    pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
+    pub(crate) async fn answer(&self, body: &[u8]) -> Option<Bytes> {
         let message = ReplicaMessage::decode(body)?;
         let group = self.replicas.get(message.group()).filter(|group| group.id.tablet().is_some());
         let Some(group) = group else { return Some(Bytes::new()) };
@@ -84,7 +88,7 @@ impl ReplicaChecks {
 
     /// Rebuilds the replicas that cannot be read. It takes one at a time, so that the copies share the rate
     /// limit and the disk's free space. Never returns.
-    pub async fn rebuild_unreadable(self: Arc<Self>) {
+    pub(crate) async fn rebuild_unreadable(self: Arc<Self>) {
         let mut retry = Retry::unlimited(REBUILD_PAUSE);
         loop {
             worker::tick(POLL_INTERVAL).await;
@@ -127,7 +131,7 @@ impl ReplicaChecks {
     /// Tells the other replicas of a tablet when the local one has stopped applying entries, or when their
     /// data is known to differ. Also releases storage snapshots that a repair or comparison no longer reads.
     /// Never returns.
-    pub async fn keep_reporting(self: Arc<Self>) {
+    pub(crate) async fn keep_reporting(self: Arc<Self>) {
         for poll in (0..POLLS_PER_EXCHANGE).cycle() {
             worker::tick(POLL_INTERVAL).await;
             let report = async |group: Arc<Group>| {
@@ -151,7 +155,7 @@ impl ReplicaChecks {
     /// Compares the replicas of each tablet that this server leads, about once per `ROUND_DURATION`. The
     /// order is random, so that a server that restarts before it finishes a round does not always miss the
     /// same tablets. Never returns.
-    pub async fn keep_comparing(self: Arc<Self>) {
+    pub(crate) async fn keep_comparing(self: Arc<Self>) {
         let led = || -> Vec<Arc<Group>> {
             self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect()
         };

@@ -24,7 +24,11 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Periodically takes a server out of service if it has been unreachable for too long. The meta group's
 /// leader counts that time from the start of its own process at the earliest, so a restarted leader waits the
 /// full time again.
-pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, liveness: Arc<Liveness>) {
+pub(crate) async fn take_out_the_overdue(
+    local: Arc<LocalNode>,
+    meta: Arc<MetaGroup>,
+    liveness: Arc<Liveness>,
+) {
     loop {
         worker::tick(POLL_INTERVAL).await;
         let after_ms = local.parameters().serviceout_after_ms;

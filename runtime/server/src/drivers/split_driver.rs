@@ -47,7 +47,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before the parent's leader starts another election in a child tablet that still has no leader.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(200);
 
-pub struct SplitDriver {
+pub(crate) struct SplitDriver {
     pub local: Arc<LocalNode>,
     pub disk: Arc<Disk>,
     pub meta: Arc<MetaGroup>,
@@ -66,7 +66,7 @@ struct TabletLoadHistory {
 impl SplitDriver {
     /// Performs this server's part of every split, and requests splits of large or busy tablets, until the
     /// meta group closes.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut meta = self.meta.subscribe();
         let mut campaigned_at: BTreeMap<TabletId, Instant> = BTreeMap::new();
         let mut busy = TabletLoadHistory::new(Instant::now());

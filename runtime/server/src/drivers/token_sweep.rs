@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Marks expired tokens periodically. It proposes an entry only if an expired token is still unmarked.
-pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
+pub(crate) async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
     loop {
         worker::sleep(POLL_INTERVAL).await;
         let Some(now_ms) = meta.agreed_now_ms() else { continue };

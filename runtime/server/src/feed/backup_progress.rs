@@ -36,7 +36,7 @@ impl BackupProgress {
     }
 
     /// Returns for each replica the index up to which its changes are backed up or have left the buffer.
-    pub fn unneeded_in(&self, replicas: &BTreeMap<TabletId, &ReplicaFeed>) -> BTreeMap<TabletId, u64> {
+    pub(crate) fn unneeded_in(&self, replicas: &BTreeMap<TabletId, &ReplicaFeed>) -> BTreeMap<TabletId, u64> {
         let stored = |tablet: &TabletId| self.unneeded_through.get(tablet).copied().unwrap_or(0);
         replicas.iter().map(|(tablet, feed)| (*tablet, feed.complete_after().max(stored(tablet)))).gather()
     }

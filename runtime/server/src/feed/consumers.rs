@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use dkc_cluster::backup_node::safe_consumer_name as safe;
+pub(crate) use dkc_cluster::backup_node::safe_consumer_name as safe;
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerReport, ConsumerStatus};
 use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use dkc_platform::task::spawn_blocking;
@@ -81,7 +81,7 @@ impl Consumers {
     }
 
     /// Ignores the check of a backup that has not taken a marker.
-    pub fn record_check(&self, name: &str, mut check: BackupCheck, now_ms: u64) {
+    pub(crate) fn record_check(&self, name: &str, mut check: BackupCheck, now_ms: u64) {
         let mut all = self.all.lock();
         let Some(consumer) = all.get_mut(&safe(name)) else { return };
         let lost_ms = check.lost_ms.max(consumer.check.as_ref().and_then(|(earlier, _)| earlier.lost_ms));
@@ -115,7 +115,7 @@ impl Consumers {
     }
 
     /// Writes the progress of continuous backups to the file when it has changed. Never returns.
-    pub async fn keep_saved(self: Arc<Self>) {
+    pub(crate) async fn keep_saved(self: Arc<Self>) {
         let mut saved = self.backups();
         loop {
             let _ = worker::idle(tokio::time::timeout(SAVE_INTERVAL, self.must_save.notified())).await;

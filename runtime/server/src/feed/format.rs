@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 const PREFIX: &[u8] = b"dkc feed 1\n";
 const DIGEST_BYTES: usize = 32;
 
-pub fn encode(content: &impl Serialize) -> Vec<u8> {
+pub(crate) fn encode(content: &impl Serialize) -> Vec<u8> {
     let body = pack(content);
     [PREFIX, &Sha256::digest(&body)[..], &body[..]].concat()
 }
@@ -33,7 +33,7 @@ fn decode<T: DeserializeOwned>(file: &[u8]) -> Option<T> {
 }
 
 /// Returns the content of a file. Logs a warning if the file exists and cannot be used.
-pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let reason = match std::fs::read(path).map(|file| decode(&file)) {
         Ok(Some(content)) => return Some(content),
         Ok(None) => "damaged, or of another release".to_owned(),
@@ -46,19 +46,19 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
 
 /// A [`Recording`] in a file.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct SavedChanges {
+pub(crate) struct SavedChanges {
     ranges: BTreeMap<TabletId, (u64, u64)>,
     entries: Vec<(TabletId, u64, Vec<Captured>)>,
 }
 
 impl SavedChanges {
-    pub fn of(Recording { ranges, entries }: &Recording) -> SavedChanges {
+    pub(crate) fn of(Recording { ranges, entries }: &Recording) -> SavedChanges {
         let entries =
             entries.iter().map(|(tablet, index, changes)| (*tablet, *index, changes.iter().collect()));
         SavedChanges { ranges: ranges.clone(), entries: entries.collect() }
     }
 
-    pub fn into_recording(self) -> Option<Recording> {
+    pub(crate) fn into_recording(self) -> Option<Recording> {
         let SavedChanges { ranges, entries } = self;
         let entries =
             entries.into_iter().map(|(tablet, index, changes)| Some((tablet, index, to_captured(changes)?)));

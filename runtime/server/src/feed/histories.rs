@@ -79,12 +79,6 @@ impl Feed {
         self.announce(self.histories.id_for(position)).await
     }
 
-    /// Announces the id of this process's last marker, or a new id if it has taken none.
-    pub async fn announce_history(&self) -> FeedHistoryId {
-        let last = self.histories.own.lock().as_ref().map(|(id, _)| *id);
-        self.announce(last.unwrap_or_else(|| FeedHistoryId(first_id()))).await
-    }
-
     /// Waits only for a majority, because it takes another majority to deny the id.
     async fn announce(&self, id: FeedHistoryId) -> FeedHistoryId {
         self.histories.remember(id);

@@ -96,7 +96,7 @@ impl Journal {
         Journal { directory: node_directory.join(DIRECTORY), head: Arc::default(), parts: Mutex::default() }
     }
 
-    pub fn read_head(&self) -> Option<JournalHead> {
+    pub(crate) fn read_head(&self) -> Option<JournalHead> {
         format::read(&self.directory.join(HEAD))
     }
 
@@ -121,7 +121,7 @@ impl Journal {
     }
 
     /// Passes the parts of earlier processes to `take`, newest first, and deletes unusable files.
-    pub fn read_changes(&self, mut take: impl FnMut(Recording)) {
+    pub(crate) fn read_changes(&self, mut take: impl FnMut(Recording)) {
         let files = fs::read_dir(&self.directory).into_iter().flatten().flatten();
         let mut numbered: Vec<_> = files
             .filter(|file| file.file_name() != HEAD)

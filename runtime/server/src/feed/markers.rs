@@ -39,10 +39,10 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The lower and upper bound on the timeout after which a server resumes applying log entries if no `Open`
 /// request arrives. `Open` normally arrives after one round trip.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-pub const PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The bounds on the wait for committed transactions. In between, it lasts `DRAIN_ROUND_TRIPS` round trips.
 const DRAIN_MIN: Duration = Duration::from_millis(250);
-pub const DRAIN_MAX: Duration = Duration::from_secs(2);
+pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(2);
 const DRAIN_ROUND_TRIPS: u32 = 8;
 
 type Reports = BTreeMap<NodeId, Vec<ReplicaReport>>;

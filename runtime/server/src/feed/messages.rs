@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 /// The first bytes of a `PeerControl` request or reply that concerns the feed. A [`PeerRequest`] or
 /// [`PeerReply`] follows, encoded with `pack`.
-pub const PREFIX: &[u8] = b"\x01feed";
+pub(crate) const PREFIX: &[u8] = b"\x01feed";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum PeerRequest {
+pub(crate) enum PeerRequest {
     /// The first round of taking a marker. The server starts or continues recording changes, and notes the
     /// consumer's progress if a report is included.
     Prepare(Option<ConsumerReport>),
@@ -49,14 +49,14 @@ pub enum PeerRequest {
 
 impl PeerRequest {
     /// Returns whether the reply can be large.
-    pub fn asks_for_page(&self) -> bool {
+    pub(crate) fn asks_for_page(&self) -> bool {
         use PeerRequest::{Changes, ChangesIn, ConfirmedChanges, Copy, ReadNamespace};
         matches!(self, Changes(..) | ChangesIn(..) | ConfirmedChanges(..) | Copy(..) | ReadNamespace(..))
     }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum PeerReply {
+pub(crate) enum PeerReply {
     Reports(Vec<ReplicaReport>),
     /// A reply of the type that consumers get, which the asking server can pass on.
     Feed(FeedReply),
@@ -72,7 +72,7 @@ pub enum PeerReply {
 
 /// One replica's log index and term, for taking a marker. See [`dkc_raft::group::FeedReport`] for the fields.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ReplicaReport {
+pub(crate) struct ReplicaReport {
     pub tablet: TabletId,
     pub index: u64,
     pub slots: Slots,

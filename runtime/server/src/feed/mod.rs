@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use backup_progress::BackupProgress;
 use bytes::Bytes;
-pub use changes::History;
-pub use consumers::Consumers;
+pub(crate) use changes::History;
+pub(crate) use consumers::Consumers;
 use consumers::safe;
 use dkc_base::ids::NodeId;
 use dkc_base::mutant::Mutant;
@@ -32,11 +32,11 @@ use dkc_platform::clock::agreed::AgreedClock;
 use dkc_platform::concurrent::join_all;
 use dkc_raft::Transport;
 use dkc_services::feed_buffer::FeedBuffer;
-pub use histories::Histories;
-pub use journal::Journal;
+pub(crate) use histories::Histories;
+pub(crate) use journal::Journal;
 use messages::{PREFIX, PeerReply, PeerRequest};
 use parking_lot::Mutex;
-pub use segmenting::segments;
+pub(crate) use segmenting::segments;
 
 use crate::consistent_snapshot::ConsistentSnapshots;
 use crate::state::known_ring::KnownRing;

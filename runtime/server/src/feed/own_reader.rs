@@ -18,13 +18,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Feed {
     /// Makes all servers that answer record their changes, until the consumer with this name is forgotten.
-    pub async fn record_for(&self, consumer: &str) {
+    pub(crate) async fn record_for(&self, consumer: &str) {
         self.request_all(&PeerRequest::Record(consumer.into()), RECORD_TIMEOUT).await;
     }
 
     /// Returns a page of one tablet's changes up to the index of a snapshot. It asks the snapshot's holder
     /// first, because the followers may not have applied that entry yet.
-    pub async fn changes_up_to(&self, holder: NodeId, start: ChangeCursor, last: u64) -> FeedReply {
+    pub(crate) async fn changes_up_to(&self, holder: NodeId, start: ChangeCursor, last: u64) -> FeedReply {
         let request = PeerRequest::ChangesIn(ChangeForm::Compact, start, last, None);
         match self.request(holder, &request, CHANGES_TIMEOUT).await {
             Ok(PeerReply::Feed(changes @ FeedReply::Changes(..))) => changes,

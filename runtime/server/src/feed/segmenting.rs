@@ -9,7 +9,7 @@ const SEGMENT_BYTES: usize = if cfg!(feature = "simulation") { 2 * 1024 } else {
 const STRING_PART_BYTES: usize = 1024 * 1024;
 
 /// Divides changes into lists of about `SEGMENT_BYTES`, and keeps their order.
-pub fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
+pub(crate) fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
     if changes.is_empty() {
         return Vec::new();
     }

@@ -25,7 +25,7 @@ const SAMPLE_PAGES: usize = if cfg!(feature = "simulation") { 64 } else { 4 };
 const EVICTED_MAX_PERCENT: u64 = 5;
 
 /// Returns why a twin cannot be linked, if its family has keys.
-pub async fn occupied(
+pub(crate) async fn occupied(
     snapshots: &Snapshots,
     twins: &Twins,
     twin: &Namespace,
@@ -40,7 +40,7 @@ pub async fn occupied(
 
 /// Chooses the first keys by name as the sample, because both layouts can find them without a full scan. The
 /// result has the source's names.
-pub async fn choose_sample(snapshots: &Snapshots, copier: &Copier) -> Result<Bounds, String> {
+pub(crate) async fn choose_sample(snapshots: &Snapshots, copier: &Copier) -> Result<Bounds, String> {
     let is_source = copier.from.tag().is_some();
     let twin = if is_source { &copier.from } else { &copier.to };
     let (id, mut bounds) = (snapshots.take(slot_of(twin, &[])).await?, Bounds::new());
@@ -61,7 +61,7 @@ pub async fn choose_sample(snapshots: &Snapshots, copier: &Copier) -> Result<Bou
 }
 
 /// Compares the numbers of keys, which the tablets count independently, and the keys within `bounds`.
-pub async fn compare(snapshots: &Snapshots, copier: &Copier, bounds: &Bounds) -> Result<(), Stop> {
+pub(crate) async fn compare(snapshots: &Snapshots, copier: &Copier, bounds: &Bounds) -> Result<(), Stop> {
     let renamed: Bounds = bounds.iter().map(|(from, at)| (copier.names[from].clone(), at.clone())).gather();
     let targets = snapshots.survey(&copier.to, &renamed).await?;
     for (from, to) in copier.names.iter().filter(|(from, _)| !copier.flushed.contains(*from)) {
@@ -75,7 +75,7 @@ pub async fn compare(snapshots: &Snapshots, copier: &Copier, bounds: &Bounds) ->
 }
 
 /// Returns why the switch must wait, if a tablet's share of a quota is too small for its part of the copy.
-pub async fn over_quota(
+pub(crate) async fn over_quota(
     snapshots: &Snapshots,
     copier: &Copier,
     mut quotas: BTreeMap<Namespace, Quota>,

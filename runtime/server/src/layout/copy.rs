@@ -38,7 +38,7 @@ const COPIERS: usize = 2;
 const SAVED_KEYS_MAX: usize = 256;
 
 /// The reason why a copy cannot continue from its state in memory.
-pub enum Stop {
+pub(crate) enum Stop {
     /// A step has failed. The copy continues from the checkpoint.
     Failed(String),
     /// The servers no longer have some changes, so the copy starts again.
@@ -53,7 +53,7 @@ impl From<String> for Stop {
     }
 }
 
-pub struct Copier {
+pub(crate) struct Copier {
     pub from: Namespace,
     pub to: Namespace,
     /// The target's name for each namespace of the source.
@@ -70,7 +70,7 @@ pub struct Copier {
 
 impl Copier {
     /// Starts a copy into an empty target.
-    pub fn new(twins: &Twins, from: &Namespace, to: &Namespace, tablets: Vec<Slots>) -> Copier {
+    pub(crate) fn new(twins: &Twins, from: &Namespace, to: &Namespace, tablets: Vec<Slots>) -> Copier {
         let family = twins.family(Serving::of(from));
         Copier {
             from: from.clone(),
@@ -86,32 +86,32 @@ impl Copier {
 
     /// Returns the state from which another driver can continue. `history` names the logs to which its
     /// indexes belong.
-    pub fn checkpoint(&self, history: &str) -> Option<String> {
+    pub(crate) fn checkpoint(&self, history: &str) -> Option<String> {
         let stale: usize = self.ranges.iter().map(|range| range.stale.len()).sum();
         (stale <= SAVED_KEYS_MAX).then(|| hex::encode(pack(&(history, self.listed_keys, &self.ranges))))
     }
 
     /// Continues from a checkpoint. Returns `None` if it is unreadable or belongs to other logs.
-    pub fn resume(&mut self, checkpoint: &str, history: &str) -> Option<()> {
+    pub(crate) fn resume(&mut self, checkpoint: &str, history: &str) -> Option<()> {
         let saved: (String, u64, Vec<Range>) = unpack(&hex::decode(checkpoint).ok()?, "checkpoint").ok()?;
         (_, self.listed_keys, self.ranges) = (saved.0 == history).then_some(saved)?;
         Some(())
     }
 
-    pub fn obstacle(&self) -> Result<Option<String>, Stop> {
+    pub(crate) fn obstacle(&self) -> Result<Option<String>, Stop> {
         match self.ranges.iter().filter(|range| range.is_hopeless()).find_map(Range::obstacle) {
             Some(reason) => Err(Stop::Differs(reason)),
             None => Ok(self.ranges.iter().find_map(Range::obstacle)),
         }
     }
 
-    pub fn total_keys(&self) -> u64 {
+    pub(crate) fn total_keys(&self) -> u64 {
         self.names.keys().map(|namespace| count(&self.sources, namespace)).sum()
     }
 
     /// Runs one round, and samples the source within `bounds`. Returns whether the target now equals the
     /// round's snapshots, except for the namespaces in `flushed`.
-    pub async fn round(
+    pub(crate) async fn round(
         &mut self,
         snapshots: &Snapshots,
         tablets: &Tablets,

@@ -47,7 +47,7 @@ const GAP: &str = "the copy has started again, because the servers no longer had
                    this recurs, raise feed_buffer_bytes";
 
 /// This server's pauses for the running change.
-pub struct Pauses {
+pub(crate) struct Pauses {
     /// The additional time for a pause between distant regions. A rehearsal gets two thirds of it.
     extra: Duration,
     count: u32,
@@ -57,7 +57,7 @@ pub struct Pauses {
 }
 
 impl Pauses {
-    pub fn new(round_trip: Duration) -> Pauses {
+    pub(crate) fn new(round_trip: Duration) -> Pauses {
         Pauses { extra: extra_pause(round_trip), count: 0, next_at: None, is_unfinished: false }
     }
 
@@ -86,7 +86,7 @@ struct Driver<'d> {
 }
 
 /// Works on the running change until it ends, a step fails, or another server leads the record's tablet.
-pub async fn drive(
+pub(crate) async fn drive(
     feed: &Arc<Feed>,
     router: &Router,
     group: &Group,

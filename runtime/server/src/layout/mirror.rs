@@ -16,7 +16,7 @@ use crate::feed::Feed;
 
 /// Gives all tablets the record's links, unless they equal `known`, and returns the links. It writes nothing
 /// in a cluster that has never had twins.
-pub async fn follow_record(
+pub(crate) async fn follow_record(
     feed: &Arc<Feed>,
     router: &Router,
     known: Option<&[Link]>,

@@ -30,7 +30,7 @@ use dkc_platform::worker;
 use dkc_raft::Group;
 use dkc_router::Router;
 use futures::future::BoxFuture;
-pub use mirror::follow_record;
+pub(crate) use mirror::follow_record;
 use record::Stored;
 use tokio::sync::Notify;
 
@@ -42,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TAKEOVER_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The other cluster of a pair, which must be able to follow a change.
-pub trait Partner: Send + Sync {
+pub(crate) trait Partner: Send + Sync {
     /// Fails if there is a partner that cannot store twins, or does not answer.
     fn check_twins(&self) -> BoxFuture<'_, Result<(), String>>;
 }

@@ -111,7 +111,7 @@ fn apply(record: &mut LayoutRecord, request: &LayoutRequest) -> Result<(), Strin
 }
 
 /// Returns whether the running change only links an old name to the target, without a copy.
-pub fn is_adoption(record: &LayoutRecord) -> bool {
+pub(crate) fn is_adoption(record: &LayoutRecord) -> bool {
     let change = record.running().filter(|change| change.phase == Phase::Linking);
     change.is_some_and(|change| record.links.iter().any(|link| link.serving == change.to))
 }

@@ -25,7 +25,7 @@ const OVERRUNS_MAX: u32 = 5;
 const SHOWN_KEY_BYTES: usize = 100;
 
 #[derive(Serialize, Deserialize)]
-pub struct Range {
+pub(crate) struct Range {
     /// The tablet's slots. A split keeps the first slot in the parent, so that slot identifies the tablet.
     pub slots: Slots,
     /// The last log entry whose changes are handled, or `None` before the first snapshot.
@@ -46,7 +46,7 @@ pub struct Range {
 }
 
 /// Copies one key from one snapshot.
-pub struct Transfer {
+pub(crate) struct Transfer {
     pub key: Key,
     pub snapshot: SnapshotId,
     /// The cursor of the next part, or `None` after the last one.
@@ -59,7 +59,7 @@ pub struct Transfer {
 }
 
 impl Range {
-    pub fn new(slots: Slots, family: &[Namespace]) -> Range {
+    pub(crate) fn new(slots: Slots, family: &[Namespace]) -> Range {
         let unlisted = family.iter().map(|namespace| (namespace.clone(), Bytes::new())).collect();
         Range {
             slots,
@@ -72,12 +72,12 @@ impl Range {
         }
     }
 
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.unlisted.is_empty() && self.stale.is_empty()
     }
 
     /// Returns the reason if a key changes too fast for its copy to finish.
-    pub fn obstacle(&self) -> Option<String> {
+    pub(crate) fn obstacle(&self) -> Option<String> {
         let (key, _) = self.overrun.as_ref().filter(|(key, _)| self.stale.contains(key))?;
         Some(format!(
             "the key {} changes faster than it can be copied; reduce its writes or its size, or raise \
@@ -87,7 +87,7 @@ impl Range {
     }
 
     /// Whether a key has outrun its copy so often that further attempts are pointless.
-    pub fn is_hopeless(&self) -> bool {
+    pub(crate) fn is_hopeless(&self) -> bool {
         self.overrun.as_ref().is_some_and(|(key, count)| *count >= OVERRUNS_MAX && self.stale.contains(key))
     }
 
@@ -96,13 +96,13 @@ impl Range {
         cursor.is_none_or(|(_, next)| data_row(key)[..] < next[..])
     }
 
-    pub fn mark_stale(&mut self, key: Key) {
+    pub(crate) fn mark_stale(&mut self, key: Key) {
         self.transfer.take_if(|transfer| transfer.key == key);
         self.stale.insert(key);
     }
 
     /// Handles a change of the source, and adds the changes for the target to `out`.
-    pub fn follow(&mut self, key: Key, edit: Edit, out: &mut Vec<Change>) {
+    pub(crate) fn follow(&mut self, key: Key, edit: Edit, out: &mut Vec<Change>) {
         if let Edit::Swap(bytes) = &edit {
             // The two keys may be in different tablets of the target.
             self.follow(
@@ -139,7 +139,7 @@ impl Range {
     }
 
     /// Restarts the copy of a namespace, after the namespace was flushed in the target.
-    pub fn restart(&mut self, namespace: &Namespace) {
+    pub(crate) fn restart(&mut self, namespace: &Namespace) {
         self.transfer.take_if(|transfer| transfer.key.namespace == *namespace);
         self.stale.retain(|key| key.namespace != *namespace);
         self.unlisted.retain(|(other, _)| other != namespace);
@@ -148,7 +148,7 @@ impl Range {
 
     /// Returns the slots above `last` as a range of their own, once the parent's changes up to its split are
     /// handled. The split is entry 0 of the child's log.
-    pub fn split_off(&mut self, last: u16) -> Option<Range> {
+    pub(crate) fn split_off(&mut self, last: u16) -> Option<Range> {
         if last >= self.slots.last {
             return None;
         }

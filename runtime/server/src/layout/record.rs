@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 /// The record as it is stored.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Stored {
+pub(crate) struct Stored {
     #[serde(flatten)]
     pub record: LayoutRecord,
     /// The point from which another driver can continue the copy.
@@ -27,7 +27,7 @@ pub struct Stored {
 /// The steps that each get their own epoch within one version of the record, in order. After a write of one
 /// step, a tablet refuses delayed writes of the earlier steps.
 #[derive(Clone, Copy)]
-pub enum Step {
+pub(crate) enum Step {
     Work,
     Pause,
     Resume,
@@ -35,24 +35,24 @@ pub enum Step {
 }
 
 impl Step {
-    pub fn epoch(self, version: u64) -> u64 {
+    pub(crate) fn epoch(self, version: u64) -> u64 {
         version * (Step::Standby as u64 + 1) + self as u64
     }
 }
 
-pub fn slot() -> SlotId {
+pub(crate) fn slot() -> SlotId {
     let key = LayoutRecord::key();
     slot_of(&key.namespace, &key.bytes)
 }
 
 /// Returns the twins with these names, in either order.
-pub fn twins_of(one: &Namespace, other: &Namespace) -> Twins {
+pub(crate) fn twins_of(one: &Namespace, other: &Namespace) -> Twins {
     let (one_slot, spread) = if Serving::of(one) == Serving::OneSlot { (one, other) } else { (other, one) };
     Twins { one_slot: one_slot.clone(), spread: spread.clone() }
 }
 
 impl Stored {
-    pub fn of_reply(reply: Reply) -> Result<Stored, String> {
+    pub(crate) fn of_reply(reply: Reply) -> Result<Stored, String> {
         match reply {
             Reply::NotFound => Ok(Stored::default()),
             Reply::Record(found) => serde_json::from_slice::<Stored>(&found.value)
@@ -62,13 +62,13 @@ impl Stored {
         }
     }
 
-    pub async fn read(router: &Router) -> Result<Stored, RouteError> {
+    pub(crate) async fn read(router: &Router) -> Result<Stored, RouteError> {
         let reply = router.execute(Command::Read(Read::Get { key: LayoutRecord::key() })).await?;
         Stored::of_reply(reply).map_err(RouteError::Refused)
     }
 
     /// Stores the record, and returns it with its new version. Returns `None` if another write came first.
-    pub async fn write(mut self, router: &Router) -> Result<Option<Stored>, RouteError> {
+    pub(crate) async fn write(mut self, router: &Router) -> Result<Option<Stored>, RouteError> {
         loop {
             let write = Write::Store {
                 key: LayoutRecord::key(),

@@ -20,9 +20,9 @@ use crate::consistent_snapshot::snapshots::SnapshotId;
 use crate::feed::Feed;
 
 /// The number of snapshots that are open at once. A server keeps only twice as many.
-pub const AT_ONCE: usize = 16;
+pub(crate) const AT_ONCE: usize = 16;
 /// The size of a page of keys. One page is at most one write for each tablet, which clients wait behind.
-pub const PAGE_BYTES: usize = if cfg!(feature = "simulation") { 256 } else { 256 * 1024 };
+pub(crate) const PAGE_BYTES: usize = if cfg!(feature = "simulation") { 256 } else { 256 * 1024 };
 /// The wait for a snapshot covers an election or a split.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ const UNEXPECTED: &str = "unexpected reply of a snapshot";
 
 /// The description of a tablet's snapshot.
 #[derive(Clone)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     pub id: SnapshotId,
     pub position: TabletPosition,
     /// The number of keys in each namespace that the tablet has ever had.
@@ -45,37 +45,37 @@ pub struct Snapshot {
 }
 
 /// The namespaces of a sample, each with the name below which its keys are read, if there is one.
-pub type Bounds = BTreeMap<Namespace, Option<Bytes>>;
+pub(crate) type Bounds = BTreeMap<Namespace, Option<Bytes>>;
 
 /// Returns the number of keys that these snapshots have in a namespace.
-pub fn count(snapshots: &[Snapshot], namespace: &Namespace) -> u64 {
+pub(crate) fn count(snapshots: &[Snapshot], namespace: &Namespace) -> u64 {
     snapshots.iter().filter_map(|snapshot| snapshot.counts.get(namespace)).sum()
 }
 
 /// Returns whether a twin can have keys in these slots.
-pub fn may_have(twin: &Namespace, slots: Slots) -> bool {
+pub(crate) fn may_have(twin: &Namespace, slots: Slots) -> bool {
     twin.tag().is_none() || slots.contains(slot_of(twin, &[]).0)
 }
 
-pub struct Snapshots {
+pub(crate) struct Snapshots {
     pub feed: Arc<Feed>,
     open: Mutex<Vec<SnapshotId>>,
 }
 
 impl Snapshots {
-    pub fn new(feed: Arc<Feed>) -> Snapshots {
+    pub(crate) fn new(feed: Arc<Feed>) -> Snapshots {
         Snapshots { feed, open: Mutex::default() }
     }
 
     /// Returns the slots of each tablet that can have keys of a twin.
-    pub fn ranges_of(&self, twin: &Namespace) -> Result<Vec<Slots>, String> {
+    pub(crate) fn ranges_of(&self, twin: &Namespace) -> Result<Vec<Slots>, String> {
         let ring = self.feed.ring.map().ok_or("this server knows no ring map yet")?;
         let all = ring.tablets.iter().map(|it| Slots { first: it.first_slot.0, last: it.last_slot.0 });
         Ok(all.filter(|slots| may_have(twin, *slots)).collect())
     }
 
     /// Takes a snapshot of the tablet with this slot. It has every write that the tablet has acknowledged.
-    pub async fn take(&self, slot: SlotId) -> Result<SnapshotId, String> {
+    pub(crate) async fn take(&self, slot: SlotId) -> Result<SnapshotId, String> {
         let mut retry = Retry::within(OPEN_TIMEOUT, OPEN_POLL_INTERVAL);
         loop {
             let ring = self.feed.ring.map().ok_or("this server knows no ring map yet")?;
@@ -93,7 +93,7 @@ impl Snapshots {
     }
 
     /// Takes and describes a snapshot, and reads its keys within `bounds`.
-    pub async fn open(&self, slot: SlotId, bounds: &Bounds) -> Result<Snapshot, String> {
+    pub(crate) async fn open(&self, slot: SlotId, bounds: &Bounds) -> Result<Snapshot, String> {
         let id = self.take(slot).await?;
         let (position, reply) = self.feed.read_namespace(id.node, id.number, NamespaceRead::Summary).await?;
         let NamespaceReply::Summary(totals, is_exact, report) = reply else { return Err(UNEXPECTED.into()) };
@@ -112,7 +112,7 @@ impl Snapshots {
     }
 
     /// Describes all tablets that can have keys of a twin.
-    pub async fn survey(&self, twin: &Namespace, bounds: &Bounds) -> Result<Vec<Snapshot>, String> {
+    pub(crate) async fn survey(&self, twin: &Namespace, bounds: &Bounds) -> Result<Vec<Snapshot>, String> {
         let ranges = self.ranges_of(twin)?;
         let reading: Vec<_> = ranges.into_iter().map(|slots| self.survey_range(slots, bounds)).collect();
         let (mut replies, mut all) = (stream::iter(reading).buffer_unordered(AT_ONCE), Vec::new());
@@ -134,7 +134,7 @@ impl Snapshots {
     }
 
     /// Reads a page of keys, and returns it with the data row at which the next one begins.
-    pub async fn keys(
+    pub(crate) async fn keys(
         &self,
         id: SnapshotId,
         namespace: &Namespace,
@@ -150,7 +150,7 @@ impl Snapshots {
     }
 
     /// Reads a part of a key, and returns it with the cursor of the next one.
-    pub async fn part(
+    pub(crate) async fn part(
         &self,
         id: SnapshotId,
         key: &Key,
@@ -162,13 +162,13 @@ impl Snapshots {
         }
     }
 
-    pub async fn close(&self, id: SnapshotId) {
+    pub(crate) async fn close(&self, id: SnapshotId) {
         self.feed.cuts.snapshots().release(id).await;
         self.open.lock().retain(|open| *open != id);
     }
 
     /// Closes the other snapshots that are still open. It does not wait, because their server may be down.
-    pub fn close_except(&self, kept: &[SnapshotId]) {
+    pub(crate) fn close_except(&self, kept: &[SnapshotId]) {
         for id in self.open.lock().extract_if(.., |id| !kept.contains(id)) {
             let feed = self.feed.clone();
             dkc_platform::task::spawn(async move { feed.cuts.snapshots().release(id).await });

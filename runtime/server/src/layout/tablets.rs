@@ -20,7 +20,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Clone)]
-pub struct Tablets {
+pub(crate) struct Tablets {
     pub router: Router,
     pub twins: Twins,
     pub epoch: u64,
@@ -66,24 +66,24 @@ impl Tablets {
         Ok(misfits)
     }
 
-    pub async fn write_all(&self, action: LayoutAction, versions_above: u64) -> Result<(), String> {
+    pub(crate) async fn write_all(&self, action: LayoutAction, versions_above: u64) -> Result<(), String> {
         self.write_each(versions_above, &|_| Some(action.clone())).await.map(drop)
     }
 
     /// Chooses the serving twin in all tablets, which must be linked already.
-    pub async fn set(&self, serving: Serving) -> Result<(), String> {
+    pub(crate) async fn set(&self, serving: Serving) -> Result<(), String> {
         self.write_all(LayoutAction::Set(serving), 0).await
     }
 
     /// Like `set`, but begins with the record's tablet, which therefore has every link that any tablet has.
-    pub async fn link(&self, serving: Serving) -> Result<(), String> {
+    pub(crate) async fn link(&self, serving: Serving) -> Result<(), String> {
         let slot = record::slot().0;
         self.write_each(0, &|slots| slots.contains(slot).then_some(LayoutAction::Set(serving))).await?;
         self.set(serving).await
     }
 
     /// Applies changes that have the target's names, and returns the keys that must be copied whole.
-    pub async fn apply(&self, changes: &[Change], versions_above: u64) -> Result<Vec<Key>, String> {
+    pub(crate) async fn apply(&self, changes: &[Change], versions_above: u64) -> Result<Vec<Key>, String> {
         let slot_of_change = |change: &Change| match change {
             Change::Key(key, _) => Some(slot_of(&key.namespace, &key.bytes).0),
             Change::Flush(..) => None,

@@ -14,7 +14,7 @@ use crate::state::known_ring::KnownRing;
 use crate::state::replicas::Replicas;
 
 /// A peer that sends commands to one tablet.
-pub struct Access<'a> {
+pub(crate) struct Access<'a> {
     pub peer: &'a Peer,
     pub tablet: GroupId,
     pub replicas: &'a Replicas,
@@ -22,7 +22,7 @@ pub struct Access<'a> {
 }
 
 /// Returns whether the peer's certificate is for this namespace or for its linked twin.
-pub fn is_certified(peer: &Peer, group: &Group, namespace: &Namespace) -> bool {
+pub(crate) fn is_certified(peer: &Peer, group: &Group, namespace: &Namespace) -> bool {
     peer.may_use(namespace) || group.machine.twin_of(namespace).is_some_and(|twin| peer.may_use(&twin))
 }
 
@@ -52,7 +52,7 @@ fn may_use_staging(peer: &Peer, replicas: &Replicas, command: &Command) -> bool 
 
 impl Access<'_> {
     /// Returns the decoded message if the peer may send it. `request` extracts the request from the message.
-    pub fn admit<T>(
+    pub(crate) fn admit<T>(
         &self,
         decoded: Result<T, BadBody>,
         request: impl Fn(&T) -> &Request,
@@ -64,7 +64,7 @@ impl Access<'_> {
 
     /// Like `admit`, for a request that this server should relay. Its sender cannot reach the leader, so any
     /// server that has a tablet, and therefore the links, refuses in the leader's place.
-    pub fn admit_relay(&self, decoded: Result<Relay, BadBody>) -> Result<Relay, Answer> {
+    pub(crate) fn admit_relay(&self, decoded: Result<Relay, BadBody>) -> Result<Relay, Answer> {
         let relay = decoded.map_err(|error| Answer::Refused(error.to_string()))?;
         match self.check(&relay.request.command) {
             Ok(()) => Ok(relay),
@@ -75,7 +75,7 @@ impl Access<'_> {
         }
     }
 
-    pub fn check(&self, command: &Command) -> Result<(), Answer> {
+    pub(crate) fn check(&self, command: &Command) -> Result<(), Answer> {
         match command.operations().and_then(Operations::step) {
             Some(TransactionStep::InNamespace { namespace, .. }) => {
                 self.check_namespace(command, namespace)?

@@ -18,7 +18,7 @@ use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 
-pub struct Admission {
+pub(crate) struct Admission {
     pub local: Arc<LocalNode>,
     pub ring: Arc<KnownRing>,
     pub meta: Arc<MetaGroup>,
@@ -33,7 +33,7 @@ impl Admission {
     /// Returns a refusal if the peer's certificate is valid but its access was withdrawn, and otherwise
     /// `None`. Access is withdrawn if the peer was removed or revoked, if its certificate allows a namespace
     /// that it has lost, or if the server that signed its certificate was removed.
-    pub fn taken_back(&self, peer: &Peer) -> Option<Refusal> {
+    pub(crate) fn taken_back(&self, peer: &Peer) -> Option<Refusal> {
         let meta = self.meta.state();
         if meta.removed(peer.identity.node).is_some() {
             return Some(Refusal::Removed);

@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// The handler of the control socket. It owns the server, and exists only after the node port has opened.
-pub type LateHandler = Arc<OnceLock<Weak<dyn Handler>>>;
+pub(crate) type LateHandler = Arc<OnceLock<Weak<dyn Handler>>>;
 
 /// The state of one backup node's connection.
-pub struct BackupAccess {
+pub(crate) struct BackupAccess {
     handler: LateHandler,
     sender: Sender,
     turns: Arc<Semaphore>,
@@ -30,7 +30,7 @@ pub struct BackupAccess {
 
 impl BackupAccess {
     /// Returns `None` unless the peer has a backup node's certificate.
-    pub fn of(connection: &Connection, handler: &LateHandler) -> Option<Arc<BackupAccess>> {
+    pub(crate) fn of(connection: &Connection, handler: &LateHandler) -> Option<Arc<BackupAccess>> {
         connection.is_of_backup_node().then(|| {
             Arc::new(BackupAccess {
                 handler: handler.clone(),
@@ -42,7 +42,7 @@ impl BackupAccess {
     }
 
     /// Answers in another task, so that the connection's task keeps answering pings.
-    pub fn take(self: Arc<Self>, frame: Frame) {
+    pub(crate) fn take(self: Arc<Self>, frame: Frame) {
         let Ok(turn) = self.turns.clone().try_acquire_owned() else {
             return self.sender.close("too many control requests at once");
         };

@@ -40,7 +40,7 @@ impl PortConnections {
     /// Describes the connected slaves that joined with a reusable token. The meta state does not record such
     /// slaves, so the time at which a slave's certificate was signed is reported as the time at which it
     /// joined.
-    pub fn unrecorded_slaves(&self, state: &MetaState) -> Vec<(NodeUuid, EnrolledSlave)> {
+    pub(crate) fn unrecorded_slaves(&self, state: &MetaState) -> Vec<(NodeUuid, EnrolledSlave)> {
         let described = |(slave, access): (NodeUuid, Option<(NodeUuid, i64)>)| {
             let (token, from_s) = access?;
             let at_ms = u64::try_from(from_s + CLOCK_TOLERANCE_S).ok()? * 1000;

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 const UNCLAIMED_MAX: usize = 64;
 
 /// The held reads of one connection.
-pub struct FollowingReads {
+pub(crate) struct FollowingReads {
     sender: Sender,
     unclaimed: VecDeque<(WriteId, Frame)>,
     /// The frames whose write has got its reply. The tablets' queues of writes limit their number.
@@ -28,12 +28,12 @@ fn refuse(sender: Sender, frame: &Frame) {
 
 impl FollowingReads {
     /// Also returns the queue of the frames that may start.
-    pub fn new(sender: Sender) -> (FollowingReads, mpsc::UnboundedReceiver<Frame>) {
+    pub(crate) fn new(sender: Sender) -> (FollowingReads, mpsc::UnboundedReceiver<Frame>) {
         let (released, queue) = mpsc::unbounded_channel();
         (FollowingReads { sender, unclaimed: VecDeque::new(), released }, queue)
     }
 
-    pub fn hold(&mut self, frame: Frame) -> Result<(), BadBody> {
+    pub(crate) fn hold(&mut self, frame: Frame) -> Result<(), BadBody> {
         let AfterWrite { write, kind, body } = AfterWrite::decode(frame.body)?;
         let frame = Frame { kind, body, ..frame };
         if Mutant::ReadsOvertakeTheirWrite.is_active() {
@@ -50,7 +50,7 @@ impl FollowingReads {
     }
 
     /// Makes the answer to a write release the reads that follow it, if there are any.
-    pub fn attach(&mut self, write: WriteId, respond: &mut ReplySender) {
+    pub(crate) fn attach(&mut self, write: WriteId, respond: &mut ReplySender) {
         let at = self.unclaimed.iter().rposition(|(awaited, _)| *awaited == write);
         let Some((_, frame)) = at.and_then(|at| self.unclaimed.remove(at)) else { return };
         let (sender, released) = (self.sender.clone(), self.released.clone());

@@ -34,7 +34,7 @@ struct TabletGets {
     batch: GetBatch,
 }
 
-pub struct GetCollector<'a> {
+pub(crate) struct GetCollector<'a> {
     ring: &'a KnownRing,
     replicas: &'a Replicas,
     connection: &'a Connection,
@@ -42,12 +42,12 @@ pub struct GetCollector<'a> {
 }
 
 impl<'a> GetCollector<'a> {
-    pub fn new(ring: &'a KnownRing, replicas: &'a Replicas, connection: &'a Connection) -> Self {
+    pub(crate) fn new(ring: &'a KnownRing, replicas: &'a Replicas, connection: &'a Connection) -> Self {
         GetCollector { ring, replicas, connection, tablets: BTreeMap::new() }
     }
 
     /// Returns `None` if the caller must handle the frame.
-    pub fn take(&mut self, frame: &Frame, witnessed_term: Option<u64>) -> Option<()> {
+    pub(crate) fn take(&mut self, frame: &Frame, witnessed_term: Option<u64>) -> Option<()> {
         let gets = PlainGets::decode(frame.kind, &frame.body)?;
         let namespace = Namespace::from_bytes(gets.namespace)?;
         let slot_of_key = |key: &&[u8]| (key.len() <= KEY_MAX_BYTES).then(|| slot_of(&namespace, key));
@@ -90,7 +90,7 @@ impl<'a> GetCollector<'a> {
     }
 
     /// Returns the batches, and counts their keys towards the load of their slots and tablets.
-    pub fn into_batches(self) -> impl Iterator<Item = (Arc<Group>, GetBatch)> {
+    pub(crate) fn into_batches(self) -> impl Iterator<Item = (Arc<Group>, GetBatch)> {
         self.tablets.into_values().map(|TabletGets { group, middle, slots, batch, .. }| {
             dkc_platform::activity::count_slot_operations(&slots);
             let upper = slots.iter().filter(|slot| middle.is_some_and(|middle| **slot >= middle)).count();

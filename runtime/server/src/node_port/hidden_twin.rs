@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// Sends the tablet a request without effect in place of the command. If the tablet accepts that request, the
 /// namespace serves again, and the client must retry.
-pub async fn refusal(group: Arc<Group>, request: Request, until: Instant) -> Answer {
+pub(crate) async fn refusal(group: Arc<Group>, request: Request, until: Instant) -> Answer {
     let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, command, .. } =
         request;
     let Some(key) = command.key().cloned() else { return Answer::Busy };

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 /// The interval at which names are resolved again, because a host may return with another address.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 
-pub async fn learn_member_sources(
+pub(crate) async fn learn_member_sources(
     transport: Arc<Transport>,
     mut ring: watch::Receiver<Option<Arc<RingMap>>>,
     sources: MemberSources,

@@ -23,11 +23,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use admission::Admission;
+pub(crate) use admission::Admission;
 use backup_access::BackupAccess;
-pub use backup_access::LateHandler;
+pub(crate) use backup_access::LateHandler;
 use bytes::Bytes;
-pub use connections::PortConnections;
+pub(crate) use connections::PortConnections;
 use dkc_base::ids::{GroupId, Namespace, NodeId, NodeUuid};
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire;
@@ -46,13 +46,13 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use gets::GetCollector;
-pub use member_sources::learn_member_sources;
-pub use own_program::OwnProgram;
+pub(crate) use member_sources::learn_member_sources;
+pub(crate) use own_program::OwnProgram;
 use queued_frames::QueuedFrames;
-pub use relays::Relays;
+pub(crate) use relays::Relays;
 use requests::Reads;
-pub use requests::Requests;
-pub use surveys::Surveys;
+pub(crate) use requests::Requests;
+pub(crate) use surveys::Surveys;
 
 use crate::disk::Disk;
 use crate::rollback_check::RollbackCheck;
@@ -93,7 +93,7 @@ impl QueryCounter {
 }
 
 /// The parts of the server that handle the frames of all connections.
-pub struct NodePort {
+pub(crate) struct NodePort {
     pub requests: Arc<Requests>,
     pub relays: Arc<Relays>,
     pub standby: Arc<Standby>,
@@ -117,7 +117,7 @@ pub struct NodePort {
 /// Serves one admitted connection until it ends, and then cleans up. If the peer was a server and this server
 /// has lost its outgoing connection to it too, the local replicas of the groups that the peer led start an
 /// election early. If the peer cached reads, the tablets stop tracking its cached keys.
-pub async fn serve(port: Arc<NodePort>, connection: Connection) {
+pub(crate) async fn serve(port: Arc<NodePort>, connection: Connection) {
     let sender = connection.sender.clone();
     let server = (connection.alpn == Alpn::Peer).then_some(connection.peer.identity.node);
     let _counted = server.map(|_| port.liveness.count_incoming());

@@ -11,20 +11,20 @@ const QUEUED_MAX: usize = 1_024;
 const QUEUED_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 #[derive(Default)]
-pub struct QueuedFrames {
+pub(crate) struct QueuedFrames {
     frames: Vec<Frame>,
     bytes: usize,
 }
 
 impl QueuedFrames {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.frames.is_empty()
     }
 
     /// Returns the frames that can be handled now. If `takes_part` is true, the rollback check has passed,
     /// and these are the queued frames followed by `batch`. Otherwise the Raft messages are queued and the
     /// other frames are returned.
-    pub fn pass(&mut self, batch: Vec<Frame>, takes_part: bool) -> Vec<Frame> {
+    pub(crate) fn pass(&mut self, batch: Vec<Frame>, takes_part: bool) -> Vec<Frame> {
         if takes_part && self.is_empty() {
             return batch;
         }
@@ -39,7 +39,7 @@ impl QueuedFrames {
         others
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.frames.len() > QUEUED_MAX || self.bytes > QUEUED_MAX_BYTES
     }
 }

@@ -26,7 +26,7 @@ const RELAYS_MAX: usize = 4096;
 /// leader has just been seen to respond on the ordinary connection. After it, the slave gets `NotLeader`.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
-pub struct Relays {
+pub(crate) struct Relays {
     ring: Arc<KnownRing>,
     replicas: Arc<Replicas>,
     transport: Arc<Transport>,
@@ -35,18 +35,18 @@ pub struct Relays {
 }
 
 impl Relays {
-    pub fn new(ring: Arc<KnownRing>, replicas: Arc<Replicas>, transport: Arc<Transport>) -> Relays {
+    pub(crate) fn new(ring: Arc<KnownRing>, replicas: Arc<Replicas>, transport: Arc<Transport>) -> Relays {
         let permits = Semaphore::new(RELAYS_MAX);
         Relays { ring, replicas, transport, permits, passed_on: AtomicU64::new(0) }
     }
 
     /// Returns the number of relayed requests that a leader has answered since this process started.
-    pub fn passed_on(&self) -> u64 {
+    pub(crate) fn passed_on(&self) -> u64 {
         self.passed_on.load(Ordering::Relaxed)
     }
 
     /// Accepts one relay request. The returned future forwards it and sends the reply.
-    pub fn take(
+    pub(crate) fn take(
         self: Arc<Self>,
         frame: Frame,
         connection: &Connection,

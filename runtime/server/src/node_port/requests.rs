@@ -35,9 +35,9 @@ use crate::transactions::Coordinator;
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// The reads from one batch of frames, by group.
-pub type Reads = BTreeMap<GroupId, (Arc<Group>, Vec<QueuedRead>)>;
+pub(crate) type Reads = BTreeMap<GroupId, (Arc<Group>, Vec<QueuedRead>)>;
 
-pub struct Requests {
+pub(crate) struct Requests {
     local: Arc<LocalNode>,
     ring: Arc<KnownRing>,
     replicas: Arc<Replicas>,
@@ -73,7 +73,7 @@ pub(super) fn request_deadline(timeout_ms: u32) -> Instant {
 }
 
 impl Requests {
-    pub fn new(
+    pub(crate) fn new(
         local: Arc<LocalNode>,
         ring: Arc<KnownRing>,
         replicas: Arc<Replicas>,
@@ -92,7 +92,7 @@ impl Requests {
     }
 
     /// Returns the number of reads accepted since this process started.
-    pub fn reads(&self) -> u64 {
+    pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
 
@@ -106,7 +106,7 @@ impl Requests {
 
     /// Returns the number of writes accepted since this process started. Each command of a transaction that
     /// writes counts as one.
-    pub fn writes(&self) -> u64 {
+    pub(crate) fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
@@ -116,7 +116,7 @@ impl Requests {
 
     /// Checks one request, and answers it at once if a check fails. Otherwise a write goes into its group's
     /// queue, and a read is added to `reads` for the caller to execute.
-    pub fn take(
+    pub(crate) fn take(
         &self,
         frame: Frame,
         witnessed_term: Option<u64>,
@@ -142,7 +142,7 @@ impl Requests {
     }
 
     /// Accepts a frame with several reads on one tablet. They are answered in one frame.
-    pub fn take_reads(
+    pub(crate) fn take_reads(
         &self,
         frame: Frame,
         witnessed_term: Option<u64>,
@@ -185,7 +185,7 @@ impl Requests {
     /// that fails a check. If that is the run's first write, the sender gets the failure. A later write and
     /// those after it get no answer, and the sender sends them again. Refusing it now could be wrong, because
     /// the writes before it may free the space that it needs.
-    pub fn take_run(&self, frame: Frame, connection: &Connection) {
+    pub(crate) fn take_run(&self, frame: Frame, connection: &Connection) {
         let responds = |count| ReplySender::run(connection.sender.clone(), frame.id, frame.group, count);
         let fail = |answer: Answer| responds(1).for_each(|respond: ReplySender| respond.send(answer.clone()));
         let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
@@ -252,7 +252,7 @@ impl Requests {
 
     /// Checks a read that any replica may answer, and returns it with its group and the staleness that the
     /// sender accepts. Returns `None` if the read failed a check and has already been answered.
-    pub fn take_any(
+    pub(crate) fn take_any(
         &self,
         frame: Frame,
         connection: &Connection,
@@ -288,7 +288,7 @@ impl Requests {
 
     /// Tells the sender of a slow request whether this server still leads the request's tablet, and if so
     /// whether it is replicating or executing. The sender uses this to decide whether to keep waiting.
-    pub fn report_progress(&self, id: GroupId, connection: &Connection) {
+    pub(crate) fn report_progress(&self, id: GroupId, connection: &Connection) {
         let progress = self.replicas.get(id).map_or(Progress::NotLeading, |group| group.request_progress());
         // Ignore a failed send. The connection is then broken, which its task notices when it next reads a
         // frame.

@@ -22,7 +22,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The connected slaves, by the number of their connection.
 #[derive(Default)]
-pub struct Surveys {
+pub(crate) struct Surveys {
     slaves: Mutex<BTreeMap<u64, Arc<Slave>>>,
     last_id: AtomicU64,
 }
@@ -37,7 +37,7 @@ struct Slave {
 
 impl Surveys {
     /// Registers a new connection if it is the main one of a slave that can have clients.
-    pub fn add(&self, connection: &Connection) {
+    pub(crate) fn add(&self, connection: &Connection) {
         let Connection { peer, alpn, address, sender, .. } = connection;
         let is_of_partner = peer.access.is_some_and(is_link) && peer.may_use(staging());
         let is_slave = *alpn == Alpn::Slave && peer.identity.role == NodeRole::Slave && !is_of_partner;
@@ -52,7 +52,7 @@ impl Surveys {
         }
     }
 
-    pub fn remove(&self, sender: &Sender) {
+    pub(crate) fn remove(&self, sender: &Sender) {
         self.slaves
             .lock()
             .remove(&sender.number())
@@ -61,7 +61,7 @@ impl Surveys {
     }
 
     /// Handles a [`Kind::SurveyAnswer`].
-    pub fn take_answer(&self, sender: &Sender, frame: Frame) {
+    pub(crate) fn take_answer(&self, sender: &Sender, frame: Frame) {
         let slave = self.slaves.lock().get(&sender.number()).cloned();
         if let Some(receiver) = slave.and_then(|slave| slave.awaited.lock().remove(&frame.id)) {
             // The survey may have been cancelled.
@@ -70,7 +70,7 @@ impl Surveys {
     }
 
     /// Asks each slave for which `may_use` holds, on its newest connection.
-    pub async fn run(
+    pub(crate) async fn run(
         &self,
         survey: SlaveSurvey,
         may_use: impl Fn(&Peer, &Namespace) -> bool,

@@ -453,7 +453,7 @@ impl Server {
     }
 
     /// Returns the heartbeats that this server has received from holders of the operation lock.
-    pub fn lock_heartbeats(&self) -> &LockHeartbeats {
+    pub(crate) fn lock_heartbeats(&self) -> &LockHeartbeats {
         &self.lock_heartbeats
     }
 
@@ -461,7 +461,7 @@ impl Server {
         &self.replicas
     }
 
-    pub fn replica_checks(&self) -> &ReplicaChecks {
+    pub(crate) fn replica_checks(&self) -> &ReplicaChecks {
         &self.replica_checks
     }
 

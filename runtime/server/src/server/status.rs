@@ -258,7 +258,7 @@ impl Server {
     /// Returns whether a request to set the replication factor to `replicas` must be refused. That is so if a
     /// member is down and the request would lead to a new placement of replicas, which could leave a tablet
     /// with replicas only on members that are down.
-    pub fn blocks_replica_change(&self, replicas: u32) -> bool {
+    pub(crate) fn blocks_replica_change(&self, replicas: u32) -> bool {
         let state = self.meta.state();
         let awaits_merge = state.has_pending_replicas() && state.merge().is_none();
         state.ring().is_some_and(|ring| {

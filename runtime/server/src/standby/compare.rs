@@ -54,7 +54,7 @@ struct Comparison<'s, 'c> {
 }
 
 impl Session<'_> {
-    pub async fn compare(&mut self) -> Result<(), String> {
+    pub(crate) async fn compare(&mut self) -> Result<(), String> {
         let (reached, interval) = self.mark(None).await?;
         self.staged = None;
         self.tablets.write_each(&|_| Some(StandbyAction::ClearStaging)).await?;

@@ -24,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 const PROMOTION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns this server's replica of the tablet with slot 0.
-pub fn first_replica(context: &Context) -> Option<Arc<Group>> {
+pub(crate) fn first_replica(context: &Context) -> Option<Arc<Group>> {
     let tablet = context.feed.ring.map()?.tablet_of_slot(dkc_cluster::ring::SlotId(0));
     context.feed.replicas.get(tablet.group())
 }
@@ -38,7 +38,7 @@ fn has_work(state: &Option<StandbyState>) -> bool {
 
 /// Runs the driver while this server leads the tablet with slot 0. Restarts it after an error, and when a new
 /// order (a request to change the cluster's role) is stored. Never returns.
-pub async fn run(context: &Context, promotions: &Promotions, router: &Router) {
+pub(crate) async fn run(context: &Context, promotions: &Promotions, router: &Router) {
     loop {
         let Some(group) = first_replica(context).filter(|group| group.is_leader()) else {
             *context.activity.lock() = Activity::default();

@@ -19,24 +19,24 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The limit on attempts, including the first, at a request that fails temporarily, for example during an
 /// election. The last failure is returned to the caller.
-pub const ATTEMPTS_MAX: u32 = 10;
-pub const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
+pub(crate) const ATTEMPTS_MAX: u32 = 10;
+pub(crate) const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
 
 /// The outcome of fetching the changes between two positions.
 #[derive(PartialEq, Eq)]
-pub enum FetchOutcome {
+pub(crate) enum FetchOutcome {
     All,
     /// The primary lacks some of them. If a large key is the cause, the text names it.
     Gap(Option<String>),
 }
 
 /// Returns the name under which a primary reports the lag of this standby.
-pub fn consumer_name(standby: &dkc_base::ids::ClusterName) -> String {
+pub(crate) fn consumer_name(standby: &dkc_base::ids::ClusterName) -> String {
     format!("standby {standby}")
 }
 
 /// Calls `send` up to `ATTEMPTS_MAX` times, until its result is neither an error nor `Unavailable`.
-pub async fn with_retries<Asking>(send: impl Fn() -> Asking) -> Result<FeedReply, String>
+pub(crate) async fn with_retries<Asking>(send: impl Fn() -> Asking) -> Result<FeedReply, String>
 where
     Asking: Future<Output = Result<FeedReply, String>>,
 {
@@ -52,7 +52,7 @@ where
 impl Session<'_> {
     /// Asks the primary for a new marker, and reports this standby's progress to it. Returns the marker and
     /// the time to wait before asking again. Fails if the marker is behind the position `reached`.
-    pub async fn mark(&self, reached: Option<&FeedPosition>) -> Result<(Marker, Duration), String> {
+    pub(crate) async fn mark(&self, reached: Option<&FeedPosition>) -> Result<(Marker, Duration), String> {
         let stored_ms = self.note.marker.as_ref().map(|marker| marker.time_ms);
         let report = ConsumerReport {
             name: consumer_name(&self.context.name),
@@ -72,7 +72,7 @@ impl Session<'_> {
 
     /// Fetches the primary's changes between `from` and `to`, and stages them in `queue`. Drops the changes
     /// that `floor` already includes, and changes in slots that `floor` does not cover.
-    pub async fn fetch(
+    pub(crate) async fn fetch(
         &self,
         (from, to): (&FeedPosition, &FeedPosition),
         floor: &FeedPosition,
@@ -123,7 +123,7 @@ impl Session<'_> {
     /// Keeps fetching and staging the primary's newer changes while a batch is applied, until `is_done` is
     /// notified. During a large batch the primary's buffer would otherwise overflow. The standby would then
     /// have to compare all keys, which would produce the next large batch.
-    pub async fn read_ahead(&self, is_done: &Notify) -> Option<StagedChanges> {
+    pub(crate) async fn read_ahead(&self, is_done: &Notify) -> Option<StagedChanges> {
         let (mut staged, mut pause) = (StagedChanges::after(self.note.marker.clone()?), marker_interval(0));
         while tokio::time::timeout(pause, is_done.notified()).await.is_err() {
             let marked = tokio::select! {
@@ -142,7 +142,7 @@ impl Session<'_> {
 
     /// Fetches and applies the primary's changes up to a new marker. Returns the time to wait before the next
     /// call, or `None` if the standby cannot follow the feed and must compare all keys with the primary's.
-    pub async fn follow_once(&mut self) -> Result<Option<Duration>, String> {
+    pub(crate) async fn follow_once(&mut self) -> Result<Option<Duration>, String> {
         let Some(reached) = self.note.marker.clone().filter(|_| !self.note.must_compare) else {
             return Ok(None);
         };

@@ -20,11 +20,11 @@ use tokio::time::Instant;
 /// an unreachable server much sooner.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The body of a request beside the released [`FeedRequest`]. Its first byte is no variant of that type.
-pub const TWINS_QUESTION: &[u8] = b"\x7ftwins";
+pub(crate) const TWINS_QUESTION: &[u8] = b"\x7ftwins";
 
 /// A server's connection to one server of the partner.
 #[derive(Default)]
-pub struct Link {
+pub(crate) struct Link {
     /// Held while connecting, so that concurrent requests share one new connection.
     connecting: tokio::sync::Mutex<()>,
     state: Mutex<State>,
@@ -47,13 +47,17 @@ struct State {
 impl Link {
     /// Sends a request to the partner cluster. After an error or an `Unavailable` reply, it drops the
     /// connection, and the next request connects to the partner's next server.
-    pub async fn request(&self, token: &JoinToken, request: &FeedRequest) -> Result<FeedReply, String> {
+    pub(crate) async fn request(
+        &self,
+        token: &JoinToken,
+        request: &FeedRequest,
+    ) -> Result<FeedReply, String> {
         let client = self.client(token).await?;
         self.send(&client, &pack(request)).await
     }
 
     /// Asks whether the partner can store twins.
-    pub async fn ask_about_twins(&self, token: &JoinToken) -> Result<FeedReply, String> {
+    pub(crate) async fn ask_about_twins(&self, token: &JoinToken) -> Result<FeedReply, String> {
         let client = self.client(token).await?;
         self.send(&client, TWINS_QUESTION).await
     }
@@ -74,13 +78,13 @@ impl Link {
     }
 
     /// Returns the time since the partner last carried out a request.
-    pub fn silence(&self) -> Option<Duration> {
+    pub(crate) fn silence(&self) -> Option<Duration> {
         self.state.lock().answered_at.map(|at| at.elapsed())
     }
 
     /// Returns `token` with the server addresses and certificate authorities that the partner reported at the
     /// last connection. Returns it unchanged unless that connection used the same token.
-    pub fn refresh_token(&self, token: &JoinToken) -> JoinToken {
+    pub(crate) fn refresh_token(&self, token: &JoinToken) -> JoinToken {
         self.state
             .lock()
             .refreshed

@@ -176,7 +176,7 @@ impl Standby {
 
     /// Answers a request at the node port, from a slave or from a server of the partner cluster. Any peer may
     /// ask for the role and the link. Other requests depend on the peer's certificate.
-    pub async fn serve_peer(&self, peer: &Peer, request: FeedRequest) -> FeedReply {
+    pub(crate) async fn serve_peer(&self, peer: &Peer, request: FeedRequest) -> FeedReply {
         if matches!(request, FeedRequest::Role | FeedRequest::Link) {
             return self.serve(request).await;
         }

@@ -19,7 +19,7 @@ const REGION_SLOTS: u16 = 64;
 const ABSENT_FIELDS: [u8; 2] = [0; 2];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub(crate) struct Note {
     pub role: ClusterRole,
     pub generation: u64,
     pub pairing: Option<Pairing>,
@@ -53,7 +53,7 @@ pub struct Note {
 
 /// A batch of staged changes that leads from one marker to a later one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PendingBatch {
+pub(crate) struct PendingBatch {
     /// The id and the segment count of each queue of staged changes. The queues are applied in this order.
     pub queues: Vec<(u64, u32)>,
     /// The sequence number of the batch's first segment. The following segments count up from it, and tablets
@@ -63,24 +63,24 @@ pub struct PendingBatch {
 
 /// The slots that a batch of changes touches, rounded to blocks of `REGION_SLOTS` slots.
 #[derive(Default)]
-pub struct Regions(BTreeSet<u16>);
+pub(crate) struct Regions(BTreeSet<u16>);
 
 impl Regions {
-    pub fn add(&mut self, slots: Slots) {
+    pub(crate) fn add(&mut self, slots: Slots) {
         self.0.extend(slots.first / REGION_SLOTS..=slots.last / REGION_SLOTS);
     }
 
-    pub fn extend(&mut self, other: &Regions) {
+    pub(crate) fn extend(&mut self, other: &Regions) {
         self.0.extend(&other.0);
     }
 
-    pub fn touches(&self, slots: Slots) -> bool {
+    pub(crate) fn touches(&self, slots: Slots) -> bool {
         self.0.range(slots.first / REGION_SLOTS..=slots.last / REGION_SLOTS).next().is_some()
     }
 }
 
 impl Note {
-    pub fn from_state(state: &StandbyState) -> Result<Note, String> {
+    pub(crate) fn from_state(state: &StandbyState) -> Result<Note, String> {
         if state.note.is_empty() {
             return Ok(Note::default());
         }
@@ -90,24 +90,24 @@ impl Note {
 
     /// Returns the stored order (request to change the cluster's role) and its number. Returns `None` if
     /// there is none, or if this note already records its outcome.
-    pub fn open_order(&self, state: &StandbyState) -> Option<(u64, Order)> {
+    pub(crate) fn open_order(&self, state: &StandbyState) -> Option<(u64, Order)> {
         let order: (u64, Order) = unpack(&state.order, "order").ok()?;
         self.outcome.as_ref().is_none_or(|(done, _)| *done != order.0).then_some(order)
     }
 
     /// Returns whether the driver has ongoing work: following the primary, fencing the former primary, or
     /// ending a pause.
-    pub fn has_duties(&self) -> bool {
+    pub(crate) fn has_duties(&self) -> bool {
         self.role == ClusterRole::Standby || self.must_fence || self.pause_ends_ms.is_some()
     }
 
     /// Returns whether the cluster is fenced only until `pause_ends_ms`.
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.role == ClusterRole::Fenced && self.pause_ends_ms.is_some()
     }
 
     /// Returns the mode that all tablets have while no changes are being applied.
-    pub fn resting_mode(&self) -> Mode {
+    pub(crate) fn resting_mode(&self) -> Mode {
         match self.role {
             ClusterRole::Primary => Mode::Primary,
             ClusterRole::Fenced => Mode::Fenced,
@@ -116,14 +116,14 @@ impl Note {
         }
     }
 
-    pub fn settings(&self, mode: Mode) -> Settings {
+    pub(crate) fn settings(&self, mode: Mode) -> Settings {
         Settings { mode, generation: self.generation, pairing: pack(&(&self.pairing, self.is_paused())) }
     }
 }
 
 /// Returns whether a tablet got these settings during a pause. The flag follows the pairing, and old settings
 /// lack it.
-pub fn is_paused(settings: &Settings) -> bool {
+pub(crate) fn is_paused(settings: &Settings) -> bool {
     matches!(unpack::<(Option<Pairing>, bool)>(&settings.pairing, "pairing"), Ok((_, true)))
 }
 

@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 impl Session<'_> {
     /// Changes the cluster's role or partner as `order` requests, sets the matching mode in every tablet, and
     /// stores the outcome under `number`. Repeating an interrupted order is safe.
-    pub async fn carry_out(&mut self, number: u64, order: Order) -> Result<(), String> {
+    pub(crate) async fn carry_out(&mut self, number: u64, order: Order) -> Result<(), String> {
         self.note.lift_overdue_pause(self.context.feed.now_ms());
         let outcome = self.change_role(number, order).await?;
         self.save().await?;
@@ -82,7 +82,7 @@ impl Session<'_> {
 
     /// Ends a pause in time. Fences the former primary if that is still needed, retrying until it confirms.
     /// On a standby, follows the primary and returns only with an error.
-    pub async fn do_duties(&mut self) -> Result<(), String> {
+    pub(crate) async fn do_duties(&mut self) -> Result<(), String> {
         self.resume_after_pause().await?;
         while self.note.must_fence {
             match self.fence_partner().await {

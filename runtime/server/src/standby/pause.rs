@@ -17,7 +17,7 @@ use super::session::Session;
 
 impl Note {
     /// Starts a pause for the promotion with this generation. Repeating it does not extend the pause.
-    pub fn pause(&mut self, generation: u64, now_ms: u64) -> Result<(), &'static str> {
+    pub(crate) fn pause(&mut self, generation: u64, now_ms: u64) -> Result<(), &'static str> {
         match self.role {
             ClusterRole::Standby => return Err("is a standby itself"),
             ClusterRole::Primary if generation > self.generation => {
@@ -32,7 +32,7 @@ impl Note {
     }
 
     /// Fences a primary permanently, because its partner is the primary of this generation.
-    pub fn fence(&mut self, generation: u64) -> Result<(), &'static str> {
+    pub(crate) fn fence(&mut self, generation: u64) -> Result<(), &'static str> {
         if self.role == ClusterRole::Primary && generation <= self.generation {
             return Err("accepts writes in the same or a later generation");
         }
@@ -48,14 +48,14 @@ impl Note {
     }
 
     /// Returns the rest of the pause, or `None` if the cluster is not paused.
-    pub fn pause_left(&self, now_ms: u64) -> Option<Duration> {
+    pub(crate) fn pause_left(&self, now_ms: u64) -> Option<Duration> {
         let ends_ms = self.pause_ends_ms.filter(|_| self.is_paused())?;
         // The clock of the driver that started the pause may have been ahead.
         Some(Duration::from_millis(ends_ms.saturating_sub(now_ms)).min(PAUSE_MAX))
     }
 
     /// Makes a paused cluster the primary again if its pause has run out.
-    pub fn lift_overdue_pause(&mut self, now_ms: u64) {
+    pub(crate) fn lift_overdue_pause(&mut self, now_ms: u64) {
         if self.pause_left(now_ms) == Some(Duration::ZERO) {
             self.role = ClusterRole::Primary;
         }
@@ -65,7 +65,7 @@ impl Note {
 impl Session<'_> {
     /// Gives every tablet the mode of the cluster's role. Fails when a pause runs out first, so that one
     /// unavailable tablet cannot keep the others paused.
-    pub async fn set_mode_from_role(&self) -> Result<(), String> {
+    pub(crate) async fn set_mode_from_role(&self) -> Result<(), String> {
         let setting = self.set_mode(self.note.resting_mode());
         match self.note.pause_left(self.context.feed.now_ms()) {
             Some(left) => {
@@ -77,7 +77,7 @@ impl Session<'_> {
 
     /// Waits for the end of the pause, if there is one, and resumes writes. A fence interrupts the wait, as
     /// every new order does.
-    pub async fn resume_after_pause(&mut self) -> Result<(), String> {
+    pub(crate) async fn resume_after_pause(&mut self) -> Result<(), String> {
         if self.note.pause_ends_ms.is_none() {
             return Ok(());
         }

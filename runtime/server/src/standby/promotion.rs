@@ -40,7 +40,7 @@ const REDUCE_WRITES: &str = "reduce the writes to the primary, and promote again
 
 /// The result of an order (a request to change the cluster's role). The inner result is final and goes to the
 /// sender. The outer error means that the driver must restart from its stored note.
-pub type Outcome = Result<Result<(), String>, String>;
+pub(crate) type Outcome = Result<Result<(), String>, String>;
 
 /// Returns whether the changes that arrived during a round of this length fit in a pause.
 fn is_caught_up(round: u32, elapsed: Duration) -> bool {
@@ -49,7 +49,7 @@ fn is_caught_up(round: u32, elapsed: Duration) -> bool {
 
 impl Session<'_> {
     /// Carries out the planned promotion with this order number.
-    pub async fn promote(&mut self, number: u64) -> Outcome {
+    pub(crate) async fn promote(&mut self, number: u64) -> Outcome {
         let mut has_all_changes = false;
         if self.note.is_promoting {
             let partner = self.partner_role().await?;
@@ -125,7 +125,7 @@ impl Session<'_> {
     }
 
     /// Records that the planned promotion with this order number has failed.
-    pub async fn end_promotion(&mut self, number: u64, ending: AbortReason) -> Result<(), String> {
+    pub(crate) async fn end_promotion(&mut self, number: u64, ending: AbortReason) -> Result<(), String> {
         let problem = self.context.activity.lock().problem.clone();
         let cause = problem.map(|reason| format!(" ({reason})")).unwrap_or_default();
         let writes = if self.note.paused_for == Some(number) {
@@ -149,7 +149,7 @@ impl Session<'_> {
         self.save().await
     }
 
-    pub async fn become_primary(&mut self, was_forced: bool) -> Result<(), String> {
+    pub(crate) async fn become_primary(&mut self, was_forced: bool) -> Result<(), String> {
         // In `Promoting`, tablets delay writes instead of refusing them. They later switch to `Primary` one
         // by one, and a slave whose write one tablet has accepted must not get `READONLY` from another.
         self.set_mode(Mode::Promoting).await?;
@@ -166,7 +166,7 @@ impl Session<'_> {
         }
     }
 
-    pub async fn fence_partner(&self) -> Result<(), String> {
+    pub(crate) async fn fence_partner(&self) -> Result<(), String> {
         let request = FeedRequest::Order(random::unique_u64(), Order::Fence(self.note.generation));
         match self.ask_partner(&request).await? {
             FeedReply::Done => Ok(()),

@@ -27,7 +27,7 @@ const WORK_BYTES: usize = 1024;
 
 /// A sequence of staged segments (lists of changes). Their keys consist of `id` and a number below
 /// `segments`.
-pub struct Queue {
+pub(crate) struct Queue {
     pub id: u64,
     pub segments: u32,
     pub regions: Regions,
@@ -37,18 +37,18 @@ pub struct Queue {
 
 /// Changes that are stored on the standby but not yet scheduled to be applied, and the marker of the primary
 /// that the standby reaches by applying them.
-pub struct StagedChanges {
+pub(crate) struct StagedChanges {
     pub queue: Queue,
     pub marker: Marker,
 }
 
 impl StagedChanges {
-    pub fn after(marker: Marker) -> StagedChanges {
+    pub(crate) fn after(marker: Marker) -> StagedChanges {
         StagedChanges { queue: Queue::new(), marker }
     }
 }
 
-pub fn segment_key(queue: u64, number: u32) -> Key {
+pub(crate) fn segment_key(queue: u64, number: u32) -> Key {
     Key { namespace: staging().clone(), bytes: format!("{queue:x}:{number}").into() }
 }
 
@@ -68,7 +68,7 @@ fn estimate_work(change: &Change) -> u64 {
 /// Returns whether applying these queues takes so long that reads should not wait for it. Snapshots for the
 /// reads cost two more writes to each tablet and empty the caches of the slaves, so a short batch has none.
 /// A simulation chooses at random, so that it covers both ways.
-pub fn is_long(queues: &[Queue]) -> bool {
+pub(crate) fn is_long(queues: &[Queue]) -> bool {
     if cfg!(feature = "simulation") {
         return queues.iter().any(|queue| queue.id.is_multiple_of(2));
     }
@@ -106,11 +106,11 @@ fn flushes_first(changes: Vec<Change>) -> Vec<Change> {
 }
 
 impl Queue {
-    pub fn new() -> Queue {
+    pub(crate) fn new() -> Queue {
         Queue { id: dkc_platform::random::unique_u64(), segments: 0, regions: Regions::default(), work: 0 }
     }
 
-    pub async fn push(&mut self, tablets: &Tablets, changes: Vec<Change>) -> Result<(), String> {
+    pub(crate) async fn push(&mut self, tablets: &Tablets, changes: Vec<Change>) -> Result<(), String> {
         changes.iter().for_each(|change| self.regions.add(slots_of(change)));
         self.work += changes.iter().map(estimate_work).sum::<u64>();
         let mut staging = Vec::new();

@@ -36,7 +36,7 @@ const DELETIONS_AT_ONCE: usize = 64;
 
 /// The driver's progress and last error, for the status report. They are kept only in memory.
 #[derive(Debug, Clone, Default)]
-pub struct Activity {
+pub(crate) struct Activity {
     /// The time of the newest marker that the standby has reached. The stored note can be some seconds older,
     /// because a marker without changes is not saved at once.
     pub moment_ms: Option<u64>,
@@ -45,7 +45,7 @@ pub struct Activity {
 }
 
 /// The parts of a server that the standby driver uses.
-pub struct Context {
+pub(crate) struct Context {
     pub name: ClusterName,
     pub feed: Arc<Feed>,
     pub link: Link,
@@ -55,7 +55,7 @@ pub struct Context {
 impl Context {
     /// Records why the driver's last attempt failed, or `None` after a success. Logs the reason only if it
     /// differs from the previous one.
-    pub fn report_problem(&self, problem: Option<String>) {
+    pub(crate) fn report_problem(&self, problem: Option<String>) {
         problem.iter().for_each(worker::record_error);
         let before = std::mem::replace(&mut self.activity.lock().problem, problem.clone());
         if let Some(reason) = problem.filter(|reason| before.as_ref() != Some(reason)) {
@@ -64,7 +64,7 @@ impl Context {
     }
 }
 
-pub struct Session<'c> {
+pub(crate) struct Session<'c> {
     pub context: &'c Context,
     pub tablets: Tablets,
     pub note: Note,
@@ -82,7 +82,7 @@ pub struct Session<'c> {
 }
 
 impl<'c> Session<'c> {
-    pub fn new(context: &'c Context, tablets: Tablets, note: Note) -> Session<'c> {
+    pub(crate) fn new(context: &'c Context, tablets: Tablets, note: Note) -> Session<'c> {
         Session {
             context,
             tablets,
@@ -97,7 +97,7 @@ impl<'c> Session<'c> {
 
     /// Writes this driver's epoch to every tablet, so that they refuse the previous driver's writes. Then
     /// applies the batch that the note lists as pending, if any, and deletes all other staged changes.
-    pub async fn take_over(&mut self) -> Result<(), String> {
+    pub(crate) async fn take_over(&mut self) -> Result<(), String> {
         if self.note.pending.is_some() {
             self.set_mode(Mode::Applying).await?;
             self.apply_pending(&|_| true, false).await?;
@@ -112,11 +112,11 @@ impl<'c> Session<'c> {
         self.tablets.write_each(&|_| Some(StandbyAction::ClearStaging)).await.map(drop)
     }
 
-    pub async fn set_mode(&self, mode: Mode) -> Result<(), String> {
+    pub(crate) async fn set_mode(&self, mode: Mode) -> Result<(), String> {
         self.tablets.set(&self.note.settings(mode), &|_| true).await
     }
 
-    pub async fn save(&mut self) -> Result<(), String> {
+    pub(crate) async fn save(&mut self) -> Result<(), String> {
         if let Some(pairing) = &mut self.note.pairing {
             pairing.token = self.context.link.refresh_token(&pairing.token);
         }
@@ -125,25 +125,25 @@ impl<'c> Session<'c> {
         Ok(())
     }
 
-    pub fn pairing(&self) -> Result<&Pairing, String> {
+    pub(crate) fn pairing(&self) -> Result<&Pairing, String> {
         self.note.pairing.as_ref().ok_or_else(|| "the cluster has no partner".into())
     }
 
-    pub async fn ask_partner(&self, request: &FeedRequest) -> Result<FeedReply, String> {
+    pub(crate) async fn ask_partner(&self, request: &FeedRequest) -> Result<FeedReply, String> {
         let pairing = self.pairing()?;
         let reply = self.context.link.request(&pairing.token, request).await;
         reply.map_err(|reason| format!("{} does not answer: {reason}", pairing.name))
     }
 
     /// Reserves `count` consecutive sequence numbers for segments, and returns the first.
-    pub fn number_segments(&mut self, count: u64) -> u64 {
+    pub(crate) fn number_segments(&mut self, count: u64) -> u64 {
         self.segments += count;
         (self.tablets.epoch << SEGMENT_BITS) + self.segments - count
     }
 
     /// Applies the staged changes of `queues` in order, which brings the standby to the primary's state at
     /// `marker`. The batch is first recorded in the note, so that another driver can finish it.
-    pub async fn commit(&mut self, queues: &[Queue], marker: Marker) -> Result<(), String> {
+    pub(crate) async fn commit(&mut self, queues: &[Queue], marker: Marker) -> Result<(), String> {
         let mut regions = Regions::default();
         queues.iter().for_each(|queue| regions.extend(&queue.regions));
         let (is_long, snapshot_segment) = (is_long(queues), self.number_segments(1));

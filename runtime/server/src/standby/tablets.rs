@@ -16,13 +16,13 @@ const CONCURRENCY: usize = 64;
 
 /// One driver's handle for writing to the tablets of its own cluster. Each write carries the driver's
 /// `epoch`, and a tablet refuses it after it has seen the higher epoch of a later driver.
-pub struct Tablets {
+pub(crate) struct Tablets {
     pub router: Router,
     pub epoch: u64,
 }
 
 /// Returns the slots that a change concerns.
-pub fn slots_of(change: &Change) -> Slots {
+pub(crate) fn slots_of(change: &Change) -> Slots {
     match change {
         Change::Key(key, _) => {
             let slot = slot_of(&key.namespace, &key.bytes).0;
@@ -40,7 +40,7 @@ fn state_in(reply: Reply) -> Result<StandbyState, String> {
 impl Tablets {
     /// Makes the caller the current driver, by raising the epoch in the tablet with slot 0. Returns that
     /// tablet's standby state, as the previous driver left it.
-    pub async fn claim(router: Router) -> Result<(Tablets, StandbyState), String> {
+    pub(crate) async fn claim(router: Router) -> Result<(Tablets, StandbyState), String> {
         let mut tablets = Tablets { router, epoch: 0 };
         let state = state_in(tablets.write_first(StandbyAction::Claim).await?)?;
         tablets.epoch = state.epoch;
@@ -49,7 +49,7 @@ impl Tablets {
 
     /// Reads the standby state of the tablet with slot 0. The result includes every write that the tablet has
     /// acknowledged.
-    pub async fn state(router: Router) -> Result<StandbyState, String> {
+    pub(crate) async fn state(router: Router) -> Result<StandbyState, String> {
         let tablets = Tablets { router, epoch: 0 };
         let tablet = ring_of(&tablets.router).await?.tablet_of_slot(SlotId(0));
         let reply = tablets.router.execute_on(tablet, Command::Read(Read::Standby)).await;
@@ -58,7 +58,7 @@ impl Tablets {
 
     /// Returns the number of keys that applications have in the staging namespace of a cluster that has never
     /// been paired. The first order would reserve that namespace, and so lock these keys out.
-    pub async fn conflicting_keys(router: &Router) -> Result<u64, String> {
+    pub(crate) async fn conflicting_keys(router: &Router) -> Result<u64, String> {
         if Tablets::state(router.clone()).await? != StandbyState::default() {
             return Ok(0);
         }
@@ -67,13 +67,13 @@ impl Tablets {
     }
 
     /// Stores an order (a request to change the cluster's role) for the driver, replacing the previous one.
-    pub async fn order(router: Router, order: Bytes) -> Result<(), String> {
+    pub(crate) async fn order(router: Router, order: Bytes) -> Result<(), String> {
         Tablets { router, epoch: 0 }.write_first(StandbyAction::Order(order)).await.map(drop)
     }
 
     /// Writes to the tablet with slot 0. This is always the same tablet, because a split leaves slot 0 with
     /// the parent.
-    pub async fn write_first(&self, action: StandbyAction) -> Result<Reply, String> {
+    pub(crate) async fn write_first(&self, action: StandbyAction) -> Result<Reply, String> {
         let tablet = ring_of(&self.router).await?.tablet_of_slot(SlotId(0));
         self.write(tablet, None, action).await
     }
@@ -91,12 +91,12 @@ impl Tablets {
         }
     }
 
-    pub async fn stage(&self, key: Key, segment: Option<Bytes>) -> Result<(), String> {
+    pub(crate) async fn stage(&self, key: Key, segment: Option<Bytes>) -> Result<(), String> {
         // `TabletId(0)` is a placeholder, because the router routes this write by its key.
         self.write(TabletId(0), None, StandbyAction::Stage(key, segment)).await.map(drop)
     }
 
-    pub async fn staged_changes(&self, key: Key) -> Result<Vec<Change>, String> {
+    pub(crate) async fn staged_changes(&self, key: Key) -> Result<Vec<Change>, String> {
         let reply = self.router.execute(Command::Read(Read::Get { key })).await;
         match reply.map_err(|error| error.to_string())? {
             Reply::Record(record) => unpack(&record.value, "staged changes").map_err(|bad| bad.to_string()),
@@ -105,7 +105,7 @@ impl Tablets {
     }
 
     /// Stores `settings` in every tablet for whose slot range `is_wanted` returns true.
-    pub async fn set(
+    pub(crate) async fn set(
         &self,
         settings: &Settings,
         is_wanted: &(dyn Fn(Slots) -> bool + Sync),
@@ -118,7 +118,7 @@ impl Tablets {
     /// Sends each tablet the changes of `segment` that affect its slots. Tablets use `number` to skip changes
     /// that they have already applied. Returns false if a change did not match the standby's data, such as an
     /// edit of a missing key.
-    pub async fn apply(&self, number: u64, segment: &[Change]) -> Result<bool, String> {
+    pub(crate) async fn apply(&self, number: u64, segment: &[Change]) -> Result<bool, String> {
         let affected: Vec<Slots> = segment.iter().map(slots_of).collect();
         let action = |slots: Slots| {
             let all = (0..).zip(segment).zip(&affected);
@@ -132,7 +132,7 @@ impl Tablets {
     /// Calls `action` with the slot range of every tablet, and writes the result to that tablet unless it is
     /// `None`. If a tablet splits before its write, both halves are written. If it splits afterwards, the new
     /// tablet inherits the effect. Returns false if a tablet reports a change that did not match its data.
-    pub async fn write_each(
+    pub(crate) async fn write_each(
         &self,
         action: &(dyn Fn(Slots) -> Option<StandbyAction> + Sync),
     ) -> Result<bool, String> {

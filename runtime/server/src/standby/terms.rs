@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::note::Note;
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Terms {
+pub(crate) struct Terms {
     /// The deadline by the servers' clocks, in milliseconds since the Unix epoch.
     pub deadline_ms: u64,
     /// Whether a heartbeat of the shell had arrived when the terms were made. Only then can the shell's
@@ -26,25 +26,25 @@ pub struct Terms {
 }
 
 impl Terms {
-    pub const CANCELLED: Terms = Terms { deadline_ms: 0, has_heartbeats: false, is_cancelled: true };
+    pub(crate) const CANCELLED: Terms = Terms { deadline_ms: 0, has_heartbeats: false, is_cancelled: true };
 
-    pub fn starting_at(now_ms: u64, has_heartbeats: bool) -> Terms {
+    pub(crate) fn starting_at(now_ms: u64, has_heartbeats: bool) -> Terms {
         Terms { deadline_ms: now_ms + PROMOTION_MAX.as_millis() as u64, has_heartbeats, is_cancelled: false }
     }
 
     /// Returns the terms of the stored order. An order in the old stored form has none.
-    pub fn from_state(state: &StandbyState) -> Option<Terms> {
+    pub(crate) fn from_state(state: &StandbyState) -> Option<Terms> {
         unpack::<(u64, Order, Terms)>(&state.order, "order").ok().map(|(_, _, terms)| terms)
     }
 
     /// Returns the stored form of a planned promotion with these terms.
-    pub fn order(self, number: u64) -> Bytes {
+    pub(crate) fn order(self, number: u64) -> Bytes {
         pack(&(number, Order::Promote, self))
     }
 }
 
 /// A planned promotion that can still end without success, as a driver found it at its start.
-pub struct OpenPromotion {
+pub(crate) struct OpenPromotion {
     pub number: u64,
     terms: Terms,
     /// Whether an earlier driver has asked the primary to pause for it.
@@ -55,7 +55,7 @@ pub struct OpenPromotion {
 
 /// The reason why a planned promotion ends without success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AbortReason {
+pub(crate) enum AbortReason {
     Cancelled,
     /// Its pause failed or was interrupted. One order pauses writes at most once.
     PauseFailed,
@@ -67,7 +67,7 @@ pub enum AbortReason {
 /// One server's in-memory state of the latest planned promotion. The first element of each tuple is the
 /// number of the order.
 #[derive(Default)]
-pub struct Promotions {
+pub(crate) struct Promotions {
     /// The last heartbeat.
     last_heartbeat: Mutex<Option<(u64, Instant)>>,
     /// When this server first worked on the order, by its own clock and in milliseconds since the Unix epoch.
@@ -75,11 +75,11 @@ pub struct Promotions {
 }
 
 impl Promotions {
-    pub fn record_heartbeat(&self, number: u64, now: Instant) {
+    pub(crate) fn record_heartbeat(&self, number: u64, now: Instant) {
         *self.last_heartbeat.lock() = Some((number, now));
     }
 
-    pub fn heartbeat_at(&self, number: u64) -> Option<Instant> {
+    pub(crate) fn heartbeat_at(&self, number: u64) -> Option<Instant> {
         self.last_heartbeat
             .lock()
             .filter(|(heartbeat_number, _)| *heartbeat_number == number)
@@ -87,7 +87,7 @@ impl Promotions {
     }
 
     /// Returns the open order if it is a planned promotion in which the standby is not yet taking over.
-    pub fn open(&self, note: &Note, state: &StandbyState, now_ms: u64) -> Option<OpenPromotion> {
+    pub(crate) fn open(&self, note: &Note, state: &StandbyState, now_ms: u64) -> Option<OpenPromotion> {
         let (number, Order::Promote) = note.open_order(state)? else { return None };
         if note.role != ClusterRole::Standby || note.is_promoting {
             return None;
@@ -101,11 +101,16 @@ impl Promotions {
 
     /// Returns whether the shell has sent a heartbeat since this server found the order. A new driver waits
     /// for one, because the shell may have been killed while the cluster had no driver.
-    pub fn may_start(&self, open: &OpenPromotion) -> bool {
+    pub(crate) fn may_start(&self, open: &OpenPromotion) -> bool {
         !open.terms.has_heartbeats || self.heartbeat_at(open.number).is_some_and(|at| at >= open.found_at)
     }
 
-    pub fn abort_reason(&self, open: &OpenPromotion, now: Instant, now_ms: u64) -> Option<AbortReason> {
+    pub(crate) fn abort_reason(
+        &self,
+        open: &OpenPromotion,
+        now: Instant,
+        now_ms: u64,
+    ) -> Option<AbortReason> {
         let silent_since = self.heartbeat_at(open.number).map_or(open.found_at, |at| at.max(open.found_at));
         if open.terms.is_cancelled {
             Some(AbortReason::Cancelled)

@@ -20,7 +20,7 @@ const FEW_TABLETS: usize = if cfg!(feature = "simulation") { 32 } else { 256 };
 
 /// Returns whether the map has more than `dkc_net::ALL_CONNECTED_MAX` servers or more than `FEW_TABLETS`
 /// tablets.
-pub fn is_large_map(ring: &RingMap) -> bool {
+pub(crate) fn is_large_map(ring: &RingMap) -> bool {
     is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS
 }
 
@@ -41,7 +41,7 @@ impl KnownRing {
         self.version.get()
     }
 
-    pub fn version_source(&self) -> RingVersionSource {
+    pub(crate) fn version_source(&self) -> RingVersionSource {
         self.version.clone()
     }
 
@@ -54,7 +54,7 @@ impl KnownRing {
         self.map()?.nodes.iter().find(|node| node.uuid == uuid).map(|node| node.node_id)
     }
 
-    pub fn is_older_than(&self, map: &RingMap) -> bool {
+    pub(crate) fn is_older_than(&self, map: &RingMap) -> bool {
         self.map.borrow().as_ref().is_none_or(|known| known.version < map.version)
     }
 

@@ -108,7 +108,7 @@ impl Leadership {
     }
 
     /// Returns whether this server accepts leadership. It does not while it is stopping or its disk is full.
-    pub fn is_willing(&self) -> bool {
+    pub(crate) fn is_willing(&self) -> bool {
         !self.is_stopping() && !self.disk.is_full()
     }
 
@@ -118,7 +118,7 @@ impl Leadership {
     }
 
     /// Keeps transferring leadership to the preferred leaders. Never returns.
-    pub async fn keep_balanced(self: Arc<Self>) {
+    pub(crate) async fn keep_balanced(self: Arc<Self>) {
         let mut skip = BTreeMap::new();
         let mut unreached_polls = 0;
         loop {
@@ -185,7 +185,7 @@ impl Leadership {
     /// If this server leads the tablet, returns a server that ranks above it as leader and can take over now.
     /// The voters in `leader_zone` rank first, in an order that depends on the tablet, then the preferred
     /// leader, then all others.
-    pub fn better_leader(&self, group: &Group) -> Option<NodeId> {
+    pub(crate) fn better_leader(&self, group: &Group) -> Option<NodeId> {
         if !group.is_leader() {
             return None;
         }
@@ -232,7 +232,7 @@ impl Leadership {
     /// Marks this server as stopping, announces that it declines leadership, and transfers all leadership.
     /// Returns once other servers lead all its groups, once none of the remaining groups has a possible
     /// successor, or after `TRANSFER_ALL_TIMEOUT`.
-    pub async fn transfer_all(&self) {
+    pub(crate) async fn transfer_all(&self) {
         self.stops.begin();
         self.decline_and_transfer().await;
     }
@@ -270,7 +270,7 @@ impl Leadership {
     }
 
     /// Announces to the connected servers of the peer set that this server declines leadership.
-    pub async fn decline(&self) {
+    pub(crate) async fn decline(&self) {
         self.liveness.decline_leadership().await;
     }
 

@@ -92,13 +92,13 @@ impl Liveness {
     }
 
     /// Returns whether this server observes `node` directly instead of through gossip.
-    pub fn is_watched(&self, node: NodeId) -> bool {
+    pub(crate) fn is_watched(&self, node: NodeId) -> bool {
         let peer_set = self.transport.peer_set();
         node == self.node || peer_set.is_whole || peer_set.watched.contains(&node)
     }
 
     /// Applies `read` to the latest gossip. Returns `None` if there is no recent gossip.
-    pub fn with_gossip<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
+    pub(crate) fn with_gossip<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
         match &*self.gossip.lock() {
             Some((at, gossip)) if at.elapsed() < GOSSIP_AGE_MAX => Some(read(gossip)),
             _ => None,
@@ -112,7 +112,7 @@ impl Liveness {
 
     /// Returns the servers that are down or decline leadership, for gossip. A server counts as down only
     /// after a connection attempt has failed.
-    pub fn hindered(&self) -> BTreeMap<NodeId, UnavailableReason> {
+    pub(crate) fn hindered(&self) -> BTreeMap<NodeId, UnavailableReason> {
         let hindrance = |node: NodeId| match self.silent_for(node) {
             Some(silent) => {
                 self.transport.link(node)?.has_failed().then_some(UnavailableReason::Down { silent })
@@ -124,7 +124,7 @@ impl Liveness {
 
     /// Returns how long `node` has been unreachable, or `None` if it is up. For a server in the peer set, any
     /// time before it entered the set is not counted.
-    pub fn silent_for(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn silent_for(&self, node: NodeId) -> Option<Duration> {
         if self.is_up(node) {
             return None;
         }
@@ -145,7 +145,7 @@ impl Liveness {
 
     /// Returns whether `node` has declined leadership within the last `DECLINING_MAX`, because it is about to
     /// stop or its disk is full. For a server outside the peer set, the answer comes from gossip.
-    pub fn is_declining(&self, node: NodeId) -> bool {
+    pub(crate) fn is_declining(&self, node: NodeId) -> bool {
         if !self.is_watched(node) {
             return self
                 .with_gossip(|gossip| gossip.hindered.get(&node) == Some(&UnavailableReason::Declining))
@@ -158,7 +158,7 @@ impl Liveness {
     /// Handles a new incoming connection from `node`, which then no longer counts as draining. If `node` is
     /// in the peer set, this server also connects to it without waiting for the reconnect backoff. Returns
     /// whether `node` is in the peer set and that outgoing connection is open.
-    pub async fn has_come_back(&self, node: NodeId) -> bool {
+    pub(crate) async fn has_come_back(&self, node: NodeId) -> bool {
         // If the peer has only reconnected and is still stopping, it refuses a leadership transfer itself.
         self.draining.lock().remove(&node);
         let Some(link) = self.transport.link(node).filter(|_| self.is_watched(node)) else { return false };
@@ -196,7 +196,7 @@ impl Liveness {
     }
 
     /// Returns the age of the connection to `node`.
-    pub fn up_for(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn up_for(&self, node: NodeId) -> Option<Duration> {
         self.transport.link(node)?.connected_for()
     }
 
@@ -253,12 +253,12 @@ impl Liveness {
     }
 
     /// Announces to the connected servers of the peer set that this server declines leadership.
-    pub async fn decline_leadership(&self) {
+    pub(crate) async fn decline_leadership(&self) {
         let body: Bytes = [STOPPING, &self.node.0.to_be_bytes()].concat().into();
         self.transport.tell_connected(body).await;
     }
 
-    pub async fn say_disk_is(&self, is_full: bool) {
+    pub(crate) async fn say_disk_is(&self, is_full: bool) {
         self.transport
             .tell_connected(
                 [if is_full { DISK_FULL } else { DISK_HAS_ROOM }, &self.node.0.to_be_bytes()].concat().into(),
@@ -279,7 +279,7 @@ impl Liveness {
 
     /// Records another server's announcement that it declines leadership, or that its disk is full or has
     /// room again. Returns false for other messages.
-    pub fn hear_declined(&self, body: &[u8]) -> bool {
+    pub(crate) fn hear_declined(&self, body: &[u8]) -> bool {
         let Some((word, id)) = body.split_last_chunk() else { return false };
         let node = NodeId(u64::from_be_bytes(*id));
         match word {

@@ -25,7 +25,7 @@ use super::liveness::Liveness;
 const LOAD: &[u8] = b"\x01load";
 
 /// The loads that other servers have reported.
-pub struct ServerLoads {
+pub(crate) struct ServerLoads {
     node: NodeId,
     transport: Arc<Transport>,
     liveness: Arc<Liveness>,
@@ -34,12 +34,12 @@ pub struct ServerLoads {
 }
 
 impl ServerLoads {
-    pub fn new(node: NodeId, transport: Arc<Transport>, liveness: Arc<Liveness>) -> ServerLoads {
+    pub(crate) fn new(node: NodeId, transport: Arc<Transport>, liveness: Arc<Liveness>) -> ServerLoads {
         ServerLoads { node, transport, liveness, reported: Mutex::default(), total_per_s: AtomicU64::new(0) }
     }
 
     /// Records another server's load. Returns false for other messages.
-    pub fn record(&self, body: &[u8]) -> bool {
+    pub(crate) fn record(&self, body: &[u8]) -> bool {
         let Some((node, per_s)) = decode(body) else { return false };
         self.reported.lock().insert(node, (per_s, Instant::now()));
         true
@@ -47,7 +47,7 @@ impl ServerLoads {
 
     /// Returns the operations per second of the whole cluster. That is `own_per_s` plus the reports that are
     /// at most `recent` old, or the total from gossip if that is higher. Older reports are deleted.
-    pub fn add_up(&self, own_per_s: u64, recent: Duration) -> u64 {
+    pub(crate) fn add_up(&self, own_per_s: u64, recent: Duration) -> u64 {
         let mut reported = self.reported.lock();
         reported.retain(|_, (_, at)| at.elapsed() <= recent);
         let seen = reported.values().fold(own_per_s, |sum, (per_s, _)| sum.saturating_add(*per_s));
@@ -56,13 +56,13 @@ impl ServerLoads {
     }
 
     /// Returns the last sum that [`Self::add_up`] computed from direct reports, without gossip.
-    pub fn total_per_s(&self) -> u64 {
+    pub(crate) fn total_per_s(&self) -> u64 {
         self.total_per_s.load(Ordering::Relaxed)
     }
 
     /// Reports this server's load to the connected servers of the peer set. A lost report is replaced in the
     /// next window.
-    pub async fn report(&self, per_s: u64) {
+    pub(crate) async fn report(&self, per_s: u64) {
         self.transport.tell_connected(encode(self.node, per_s)).await;
     }
 }
@@ -78,20 +78,20 @@ fn decode(body: &[u8]) -> Option<(NodeId, u64)> {
 }
 
 /// Converts the cumulative operation counts of tablets into rates, one time window at a time.
-pub struct LoadWindows {
+pub(crate) struct LoadWindows {
     since: Instant,
     counted: BTreeMap<TabletId, (u64, u64)>,
 }
 
 impl LoadWindows {
-    pub fn new(now: Instant) -> LoadWindows {
+    pub(crate) fn new(now: Instant) -> LoadWindows {
         LoadWindows { since: now, counted: BTreeMap::new() }
     }
 
     /// Returns `None` until `window` has passed. Then it starts a new window, and returns the load of each
     /// tablet that `counted` listed at both the start and the end of the old one. `counted` returns the
     /// cumulative operations for the lower and upper half of each tablet's slots.
-    pub fn end(
+    pub(crate) fn end(
         &mut self,
         now: Instant,
         window: Duration,

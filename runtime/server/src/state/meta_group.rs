@@ -72,7 +72,7 @@ impl MetaGroup {
     /// On a voter, these and its own clock are a majority. The aim is that one wrong clock can neither expire
     /// a token nor prolong it. A learner counts its own clock too, because the median then has as many clocks
     /// as on a voter.
-    pub fn agreed_now_ms(&self) -> Option<u64> {
+    pub(crate) fn agreed_now_ms(&self) -> Option<u64> {
         let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
         (is_agreed || Mutant::TokensByOneClock.is_active()).then(|| self.group.clock.now_ms())
     }
@@ -87,7 +87,7 @@ impl MetaGroup {
 
     /// Returns the tablets that have a replica on this server, in the order of the map. The result is cached
     /// per map version, so that the work of an idle server does not grow with the ring.
-    pub fn own_places(&self, ring: &RingMap) -> Arc<[TabletPlace]> {
+    pub(crate) fn own_places(&self, ring: &RingMap) -> Arc<[TabletPlace]> {
         let mut own = self.own.lock();
         if own.0 != ring.version {
             let is_own = |place: &&TabletPlace| place.replicas().any(|node| node == self.node);
@@ -145,7 +145,7 @@ impl MetaGroup {
     /// Proposes a meta command without forwarding it, so it fails with `NotLeader` unless this server leads
     /// the meta group. If the ring map is large, the leader computes the placement for a `Merge` and proposes
     /// both together. It computes the placement again if the meta group refuses it as outdated.
-    pub async fn propose_here(
+    pub(crate) async fn propose_here(
         &self,
         command: &MetaCommand,
         timeout: Duration,
@@ -181,7 +181,7 @@ impl MetaGroup {
 
     /// Forwards a meta command to `node`, which proposes it if it leads the meta group. After a reply, this
     /// waits briefly until the command is also applied on this server.
-    pub async fn propose_at(
+    pub(crate) async fn propose_at(
         &self,
         node: NodeId,
         command: &MetaCommand,
@@ -200,7 +200,7 @@ impl MetaGroup {
     }
 
     /// Proposes a meta command that another server has forwarded to this one, and returns the encoded result.
-    pub async fn answer_forwarded(&self, body: &[u8]) -> Bytes {
+    pub(crate) async fn answer_forwarded(&self, body: &[u8]) -> Bytes {
         let result = match MetaCommand::decode(body) {
             Ok(command) => self.propose_here(&command, FORWARDED_TIMEOUT).await,
             Err(error) => {

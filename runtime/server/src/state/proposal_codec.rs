@@ -10,7 +10,7 @@ use dkc_raft::ProposeError;
 /// - `0`: the command was applied. The leader's applied index (u64) and the meta group's reply follow.
 /// - `1`: the receiver is not the leader. The leader's id (u64) follows, which is 0 if it is unknown.
 /// - `2`: nothing follows, and the outcome is unknown.
-pub fn encode_proposed(result: &Result<(MetaReply, u64), ProposeError>) -> Bytes {
+pub(crate) fn encode_proposed(result: &Result<(MetaReply, u64), ProposeError>) -> Bytes {
     let mut out = Vec::new();
     match result {
         Ok((reply, applied)) => {
@@ -28,7 +28,7 @@ pub fn encode_proposed(result: &Result<(MetaReply, u64), ProposeError>) -> Bytes
 }
 
 /// Decodes the reply. An invalid reply counts as an unknown outcome.
-pub fn decode_proposed(body: &[u8]) -> Result<(MetaReply, u64), ProposeError> {
+pub(crate) fn decode_proposed(body: &[u8]) -> Result<(MetaReply, u64), ProposeError> {
     match body.split_first() {
         Some((0, rest)) => {
             let (applied, reply) = rest.split_first_chunk().ok_or(ProposeError::Unknown)?;

@@ -135,7 +135,7 @@ impl Replicas {
     /// A replica that received such a state in a Raft snapshot never applies the split, and so never creates
     /// the child. The caller must then open the child empty, because the child may need this server's vote to
     /// elect its first leader.
-    pub fn is_past_split(&self, parent: TabletId, first_slot: SlotId) -> bool {
+    pub(crate) fn is_past_split(&self, parent: TabletId, first_slot: SlotId) -> bool {
         let slots = self.get(parent.group()).and_then(|parent| parent.machine.slots());
         slots.is_some_and(|slots| !slots.contains(&first_slot))
     }

@@ -11,30 +11,30 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 /// The memory for the large answers of all transactions of a server.
-pub const LARGE_ANSWERS_MAX_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const LARGE_ANSWERS_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 /// One transaction's share of that memory.
-pub struct AnswerMemory {
+pub(crate) struct AnswerMemory {
     shared: Arc<Semaphore>,
     reserved: OnceLock<OwnedSemaphorePermit>,
 }
 
 impl AnswerMemory {
-    pub fn new(shared: Arc<Semaphore>) -> AnswerMemory {
+    pub(crate) fn new(shared: Arc<Semaphore>) -> AnswerMemory {
         AnswerMemory { shared, reserved: OnceLock::new() }
     }
 
-    pub fn is_reserved(&self) -> bool {
+    pub(crate) fn is_reserved(&self) -> bool {
         self.reserved.get().is_some()
     }
 
     /// Returns the call that sends a step.
-    pub fn call(&self, step: Operations) -> Call {
+    pub(crate) fn call(&self, step: Operations) -> Call {
         Call { reply_is_bounded: self.reserved.get().is_none(), ..step.into_command().into() }
     }
 
     /// Reserves memory for an estimated size of all answers, unless `until` comes first.
-    pub async fn reserve(&self, bytes: usize, until: Instant) {
+    pub(crate) async fn reserve(&self, bytes: usize, until: Instant) {
         let reserving = self.shared.clone().acquire_many_owned(bytes.min(LARGE_ANSWERS_MAX_BYTES) as u32);
         if let Ok(Ok(permit)) = timeout_at(until, reserving).await {
             self.reserved.get_or_init(|| permit);

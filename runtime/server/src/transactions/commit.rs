@@ -33,11 +33,11 @@ use super::steps::{inquire, resolve};
 
 /// How long an attempt holds locks while it waits for any tablet. It then releases them, so that a slow or
 /// unavailable tablet does not block healthy ones. The time doubles whenever it runs out.
-pub const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const LOCK_HOLD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first restart is immediate. The pause before later ones doubles from the first to the second value.
-pub const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
+pub(crate) const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// How far the time of an attempt may be from a tablet's clock. A large transaction adds its overtime.
-pub const TIME_TOLERANCE: Duration = Duration::from_secs(1);
+pub(crate) const TIME_TOLERANCE: Duration = Duration::from_secs(1);
 /// After this many restarts for a later time, the parts may disagree about it. Keys that expire constantly,
 /// or a wrong clock, would otherwise starve the transaction.
 const OUTDATED_ATTEMPTS_MAX: u32 = 2;
@@ -49,14 +49,14 @@ const FORGET_DELAY_MAX: Duration = Duration::from_millis(20);
 /// The extra time for preparing a large transaction, such as the `MOVE` of a million elements. The slave
 /// waits for it beyond its deadline, as it does for any slow write.
 const PREPARE_TIME_PER_128_KIB: Duration = Duration::from_secs(1);
-pub const OVERTIME_MAX: Duration = Duration::from_secs(60);
+pub(crate) const OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// The attempts that this server is coordinating, each with its deadline.
-pub type RunningAttempts = Arc<Mutex<BTreeMap<AttemptId, Instant>>>;
+pub(crate) type RunningAttempts = Arc<Mutex<BTreeMap<AttemptId, Instant>>>;
 
 /// The steps that delete the commit records of resolved attempts, by their deciding tablet.
 #[derive(Clone, Default)]
-pub struct PendingDeletions(Arc<Mutex<BTreeMap<GroupId, Vec<Operations>>>>);
+pub(crate) struct PendingDeletions(Arc<Mutex<BTreeMap<GroupId, Vec<Operations>>>>);
 
 impl PendingDeletions {
     fn add(&self, group: &Group, step: Operations) {
@@ -74,7 +74,7 @@ impl PendingDeletions {
 
 /// The fields with which the client's session identifies a write.
 #[derive(Clone, Copy, Default)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     pub session: u64,
     pub sequence: u64,
     pub answered_below: u64,
@@ -82,7 +82,7 @@ pub struct Ticket {
 }
 
 /// One client's transaction at the leader of its deciding tablet.
-pub struct Transaction {
+pub(crate) struct Transaction {
     pub operations: Operations,
     pub ticket: Ticket,
     pub group: Arc<Group>,
@@ -98,7 +98,7 @@ pub struct Transaction {
 }
 
 /// The state that a transaction keeps between its attempts.
-pub struct RetryState {
+pub(crate) struct RetryState {
     /// The id of the next attempt, without its generation.
     next: AttemptId,
     /// The part that the next attempt prepares first. It may wait for any lock, because it holds none.
@@ -108,7 +108,7 @@ pub struct RetryState {
 }
 
 impl RetryState {
-    pub fn new(transaction: &Transaction) -> RetryState {
+    pub(crate) fn new(transaction: &Transaction) -> RetryState {
         let (began_ms, nonce) = (transaction.group.clock.now_ms(), random::unique_u64());
         RetryState {
             next: AttemptId { began_ms, nonce, ..AttemptId::default() },
@@ -119,22 +119,22 @@ impl RetryState {
     }
 
     /// See [`Timing::is_strict`].
-    pub fn is_strict(&self) -> bool {
+    pub(crate) fn is_strict(&self) -> bool {
         self.outdated_attempts < OUTDATED_ATTEMPTS_MAX
     }
 }
 
-pub fn overtime_for(bytes: usize) -> Duration {
+pub(crate) fn overtime_for(bytes: usize) -> Duration {
     OVERTIME_MAX.min(PREPARE_TIME_PER_128_KIB * (bytes >> 17) as u32)
 }
 
-pub fn encode(value: &Value) -> Bytes {
+pub(crate) fn encode(value: &Value) -> Bytes {
     let mut out = BytesMut::new();
     value.encode(&mut out);
     out.freeze()
 }
 
-pub fn queued(
+pub(crate) fn queued(
     step: Operations,
     ticket: Ticket,
     epoch: u32,
@@ -146,25 +146,31 @@ pub fn queued(
     QueuedWrite { item, epoch, until, reply_is_bounded: false, respond }
 }
 
-pub async fn propose(group: &Group, step: Operations, ticket: Ticket, epoch: u32, until: Instant) -> Answer {
+pub(crate) async fn propose(
+    group: &Group,
+    step: Operations,
+    ticket: Ticket,
+    epoch: u32,
+    until: Instant,
+) -> Answer {
     let (respond, answer) = ReplySender::task();
     group.write(queued(step, ticket, epoch, until, respond));
     answer.await.unwrap_or(Answer::Unknown)
 }
 
 impl Transaction {
-    pub fn too_large(&self) -> Value {
+    pub(crate) fn too_large(&self) -> Value {
         Value::error(abort_text(&self.operations, &Value::Fault(Fault::AnswerTooLarge)))
     }
 
-    pub async fn placement(&self) -> Option<Placement> {
+    pub(crate) async fn placement(&self) -> Option<Placement> {
         if self.router.placement().is_none() {
             self.router.tablets().await.ok()?;
         }
         self.router.placement()
     }
 
-    pub async fn parts(&self) -> Option<(Part, Vec<Part>)> {
+    pub(crate) async fn parts(&self) -> Option<(Part, Vec<Part>)> {
         let placement = self.placement().await?;
         if self.operations.has(Act::is_flush) {
             let ring = self.router.ring().borrow().clone()?;
@@ -176,7 +182,7 @@ impl Transaction {
     }
 
     /// Returns the answer if the transaction needs no attempt.
-    pub async fn open(&self) -> Option<Answer> {
+    pub(crate) async fn open(&self) -> Option<Answer> {
         let machine = &self.group.machine;
         // This step finds the reply for a retry, and the refusal of a cluster that is not a primary. It also
         // starts a new session, without which the outcome of a retry would be unknown.
@@ -190,7 +196,7 @@ impl Transaction {
 
     /// Waits for the backoff and returns the id of the next attempt. Returns the client's answer instead if
     /// no further attempt is allowed.
-    pub async fn next_attempt(&self, history: &mut RetryState) -> Result<AttemptId, Answer> {
+    pub(crate) async fn next_attempt(&self, history: &mut RetryState) -> Result<AttemptId, Answer> {
         let (id, machine) = (history.next, &self.group.machine);
         history.next.number += 1;
         if let Some(doublings) = id.number.checked_sub(2) {
@@ -208,7 +214,7 @@ impl Transaction {
     }
 
     /// Runs a transaction with locks.
-    pub async fn commit(&self) -> Answer {
+    pub(crate) async fn commit(&self) -> Answer {
         if let Some(answer) = self.open().await {
             return answer;
         }
@@ -229,7 +235,7 @@ impl Transaction {
         }
     }
 
-    pub async fn conclude(&self, reply: Option<&Value>) -> Answer {
+    pub(crate) async fn conclude(&self, reply: Option<&Value>) -> Answer {
         let step = TransactionStep::Conclude(reply.map(encode)).at(self.operations.key.clone());
         propose(&self.group, step, self.ticket, self.epoch, self.until).await
     }
@@ -255,7 +261,12 @@ impl Transaction {
     }
 
     /// Ends an attempt with `count` parts, whose locks are released.
-    pub async fn answer_after(&self, obstacle: Obstacle, count: usize, history: &mut RetryState) -> Answer {
+    pub(crate) async fn answer_after(
+        &self,
+        obstacle: Obstacle,
+        count: usize,
+        history: &mut RetryState,
+    ) -> Answer {
         match obstacle {
             Obstacle::Contended(key) => {
                 history.contended = Some(key);
@@ -271,7 +282,7 @@ impl Transaction {
         }
     }
 
-    pub fn refusal_of_part(reason: String) -> Answer {
+    pub(crate) fn refusal_of_part(reason: String) -> Answer {
         // Only the deciding tablet may give these refusals, because it knows of earlier attempts.
         if let Refusal::Fenced | Refusal::ReadOnly = Refusal::of(&reason) {
             Answer::Busy
@@ -280,7 +291,7 @@ impl Transaction {
         }
     }
 
-    pub async fn prepare(
+    pub(crate) async fn prepare(
         &self,
         preparation: &mut Preparation,
         mut parts: Vec<Part>,
@@ -349,7 +360,7 @@ impl Transaction {
     }
 
     /// Proposes the decision, and releases the locks. A decision that stays queued for too long is withdrawn.
-    pub async fn decide_with_locks(
+    pub(crate) async fn decide_with_locks(
         &self,
         id: AttemptId,
         step: Operations,

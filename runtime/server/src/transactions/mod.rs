@@ -51,12 +51,12 @@ const COUNTED_MAX_BYTES: usize = RUNNING_MAX_BYTES / 4 * 3;
 const TRANSACTION_BYTES: usize = 8 * 1024;
 
 /// Answers a coordinator of 0.5.0 that asks for a pause of the writes. The reply lets it take locks instead.
-pub fn decline_pause(body: &[u8]) -> Option<bytes::Bytes> {
+pub(crate) fn decline_pause(body: &[u8]) -> Option<bytes::Bytes> {
     body.starts_with(b"\x01pause").then(|| bytes::Bytes::from_static(b"\x01started"))
 }
 
 /// The coordinator of all transactions whose deciding tablet this server leads.
-pub struct Coordinator {
+pub(crate) struct Coordinator {
     /// It is set after the node port has opened.
     router: OnceLock<Router>,
     evaluations: Arc<Evaluations>,
@@ -69,7 +69,7 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    pub fn new(replicas: Arc<Replicas>, value_max_bytes: usize) -> Coordinator {
+    pub(crate) fn new(replicas: Arc<Replicas>, value_max_bytes: usize) -> Coordinator {
         let (router, running, locked_keys) = Default::default();
         let memory = Arc::new(Semaphore::new(RUNNING_MAX_BYTES));
         let large_answers = Arc::new(Semaphore::new(LARGE_ANSWERS_MAX_BYTES));
@@ -86,24 +86,24 @@ impl Coordinator {
     }
 
     /// Starts to accept transactions, and recovers the transactions of failed coordinators.
-    pub async fn run(&self, replicas: &Replicas, router: Router) {
+    pub(crate) async fn run(&self, replicas: &Replicas, router: Router) {
         recovery::run(replicas, self.router.get_or_init(|| router).clone(), &self.locked_keys).await;
     }
 
     /// Returns the keys that have stayed locked in the tablets that this server leads.
-    pub fn locked_keys(&self) -> Vec<LockedKeys> {
+    pub(crate) fn locked_keys(&self) -> Vec<LockedKeys> {
         self.locked_keys.lock().clone()
     }
 
     /// Returns whether the write asks for the outcome of an attempt that is slow but still running. In the
     /// log, that question would abort it.
-    pub fn asks_about_running_attempt(&self, write: &Write) -> bool {
+    pub(crate) fn asks_about_running_attempt(&self, write: &Write) -> bool {
         let Some(TransactionStep::Inquire(id)) = write.step() else { return false };
         self.running.lock().get(&id.whole()).is_some_and(|until| Instant::now() < *until)
     }
 
     /// Runs a transaction across slots in a task of its own.
-    pub fn begin(&self, group: Arc<Group>, request: Request, until: Instant, respond: ReplySender) {
+    pub(crate) fn begin(&self, group: Arc<Group>, request: Request, until: Instant, respond: ReplySender) {
         let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, command, .. } =
             request;
         let is_write = matches!(command, Command::Write(_));

@@ -14,7 +14,7 @@ use dkc_kv::{Key, Operation, Operations, Value};
 const UNANSWERED: u32 = u32::MAX;
 
 /// The commands and watched keys of a transaction that belong to one tablet.
-pub struct Part {
+pub(crate) struct Part {
     pub operations: Operations,
     /// The positions of the commands in the whole transaction.
     pub positions: Vec<u32>,
@@ -25,7 +25,7 @@ pub struct Part {
 }
 
 impl Part {
-    pub fn new(key: Key) -> Part {
+    pub(crate) fn new(key: Key) -> Part {
         Part {
             operations: Operations { key, watched: Some(Vec::new()), all: Vec::new() },
             positions: Vec::new(),
@@ -49,7 +49,7 @@ impl Part {
     }
 
     /// Returns the part with this step, and the positions of its commands.
-    pub fn into_step(self, step: TransactionStep, timing: Timing) -> (Operations, Vec<u32>) {
+    pub(crate) fn into_step(self, step: TransactionStep, timing: Timing) -> (Operations, Vec<u32>) {
         let terms = Terms { timing, slots: self.slots };
         let step = match &self.check {
             Some(check) => self.operations.with_check(step, terms, check),
@@ -58,13 +58,13 @@ impl Part {
         (step, self.positions)
     }
 
-    pub fn watch(&mut self, key: &Bytes, version: u64) {
+    pub(crate) fn watch(&mut self, key: &Bytes, version: u64) {
         self.operations.watched.get_or_insert_default().push((key.clone(), version));
     }
 }
 
 /// Removes the mark of `Operations::on_all_tablets` from a transaction in a spread namespace.
-pub fn remove_flush_mark(transaction: &mut Operations) {
+pub(crate) fn remove_flush_mark(transaction: &mut Operations) {
     if let Some(TransactionStep::InNamespace { namespace, .. }) = transaction.step()
         && *namespace == transaction.key.namespace
         && namespace.tag().is_none()
@@ -75,7 +75,7 @@ pub fn remove_flush_mark(transaction: &mut Operations) {
 }
 
 /// Returns whether the transaction can be divided in any ring, so that a split never changes its result.
-pub fn is_divisible(transaction: &Operations) -> bool {
+pub(crate) fn is_divisible(transaction: &Operations) -> bool {
     let (Key { namespace, bytes }, commands) = (&transaction.key, transaction.commands());
     let is_with =
         |key: &Bytes, first: &Bytes| key == first || slot_of(namespace, key) == slot_of(namespace, first);
@@ -95,7 +95,7 @@ pub fn is_divisible(transaction: &Operations) -> bool {
 
 /// Returns the deciding tablet's part and the other parts. The transaction must be divisible. If it has a
 /// flush, `flushed` must list all tablets.
-pub fn divide(
+pub(crate) fn divide(
     transaction: &Operations,
     tablet_of: impl Fn(&Key) -> TabletId,
     mut flushed: BTreeMap<TabletId, (u16, u16)>,
@@ -146,24 +146,24 @@ pub fn divide(
 
 /// The answers of several parts.
 #[derive(Default)]
-pub struct Answers {
+pub(crate) struct Answers {
     all: Vec<(u32, Value)>,
     pub bytes: usize,
 }
 
 impl Answers {
-    pub fn add(&mut self, positions: &[u32], answers: Vec<Value>) {
+    pub(crate) fn add(&mut self, positions: &[u32], answers: Vec<Value>) {
         self.bytes += answers.iter().map(Value::size_bytes).sum::<usize>();
         self.all
             .extend(positions.iter().copied().zip(answers).filter(|(position, _)| *position != UNANSWERED));
     }
 
-    pub fn first_error(&self) -> Option<&Value> {
+    pub(crate) fn first_error(&self) -> Option<&Value> {
         self.all.iter().map(|(_, answer)| answer).find(|answer| answer.error_text().is_some())
     }
 
     /// Returns the answers in the order of their commands.
-    pub fn in_order(mut self) -> Vec<Value> {
+    pub(crate) fn in_order(mut self) -> Vec<Value> {
         self.all.sort_by_key(|(position, _)| *position);
         self.all.into_iter().map(|(_, answer)| answer).collect()
     }

@@ -21,7 +21,7 @@ use super::steps::resolve;
 const OLD_TABLET: &str = "a server of the cluster still holds old disk formats; finish the upgrade";
 
 /// The reason why an attempt cannot commit.
-pub enum Obstacle {
+pub(crate) enum Obstacle {
     /// The part with this key met an older transaction, or its tablet did not answer in time.
     Contended(Key),
     /// A tablet cannot run its part at the attempt's time.
@@ -35,7 +35,7 @@ pub enum Obstacle {
 }
 
 /// The parts that an attempt has sent.
-pub struct Preparation {
+pub(crate) struct Preparation {
     router: Router,
     id: AttemptId,
     replies: FuturesUnordered<BoxFuture<'static, (Key, Option<Outcome>)>>,
@@ -57,7 +57,7 @@ fn may_have_locked(outcome: Option<&Outcome>) -> bool {
 }
 
 impl Preparation {
-    pub fn new(router: Router, id: AttemptId, timing: Timing) -> Preparation {
+    pub(crate) fn new(router: Router, id: AttemptId, timing: Timing) -> Preparation {
         let (replies, unanswered, locked, answers) = Default::default();
         Preparation {
             router,
@@ -73,7 +73,7 @@ impl Preparation {
     }
 
     /// Prepares these parts at the same time, and stops at the first obstacle.
-    pub async fn add(
+    pub(crate) async fn add(
         &mut self,
         parts: Vec<Part>,
         decider: &Key,
@@ -136,7 +136,7 @@ impl Preparation {
 
     /// Unlocks the prepared parts now, and each pending part when it replies. The attempt must be undecided.
     /// If a release is lost, its tablet asks for the outcome.
-    pub fn abort(self) {
+    pub(crate) fn abort(self) {
         let Preparation { router, id, mut replies, locked, .. } = self;
         drop(resolve(&router, id, false, locked));
         dkc_platform::task::spawn(async move {

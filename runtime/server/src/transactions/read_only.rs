@@ -18,7 +18,7 @@ const UNLOCKED_READS_MAX: u32 = 2;
 
 impl Transaction {
     /// Runs a transaction that changes no data. Returns `None` if it needs locks.
-    pub async fn read(&self) -> Option<Answer> {
+    pub(crate) async fn read(&self) -> Option<Answer> {
         for _ in 0..UNLOCKED_READS_MAX {
             if let Some(answer) = self.try_read().await {
                 return Some(answer);
@@ -87,7 +87,7 @@ async fn read(
     router.execute_all(calls.collect()).await.into_iter().map(|outcome| outcome.map(split_stamp)).collect()
 }
 
-pub fn split_stamp(reply: Reply) -> Option<Stamped> {
+pub(crate) fn split_stamp(reply: Reply) -> Option<Stamped> {
     let Reply::Value(Value::Array(mut answers)) = reply else { return None };
     let Value::Text(stamp) = answers.pop()? else { return None };
     Some((answers, unpack(&stamp, "stamp of a read").ok()?))

@@ -53,7 +53,7 @@ struct Recovery {
 }
 
 /// Runs the recovery, and keeps `report` up to date.
-pub async fn run(replicas: &Replicas, router: Router, report: &Mutex<Vec<LockedKeys>>) {
+pub(crate) async fn run(replicas: &Replicas, router: Router, report: &Mutex<Vec<LockedKeys>>) {
     let (first_seen, started, jobs) = Default::default();
     let mut recovery = Recovery { router, first_seen, started, jobs };
     loop {

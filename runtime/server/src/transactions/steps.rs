@@ -7,7 +7,7 @@ use dkc_router::{RouteError, Router};
 
 /// Resolves the parts with these keys. The requests are sent at once, and are retried even if the caller
 /// drops the future.
-pub fn resolve(
+pub(crate) fn resolve(
     router: &Router,
     id: AttemptId,
     is_committed: bool,
@@ -22,7 +22,11 @@ pub fn resolve(
 ///
 /// An attempt whose commit record is gone counts as aborted. That is harmless, because all its parts that
 /// write are resolved by then.
-pub async fn inquire(router: &Router, id: AttemptId, decider: Key) -> Result<Option<bool>, RouteError> {
+pub(crate) async fn inquire(
+    router: &Router,
+    id: AttemptId,
+    decider: Key,
+) -> Result<Option<bool>, RouteError> {
     Ok(match router.execute(TransactionStep::Inquire(id).at(decider).into_command()).await? {
         COMMITTED => Some(true),
         ABORTED => Some(false),

@@ -4,6 +4,7 @@
 //! searches the record for violations. Reproduce a failing seed with `SEED=n tests/simulate`. Use `SEEDS=n
 //! tests/simulate` to change the number of seeds.
 
+#![allow(unreachable_pub, reason = "a test exports nothing")]
 #![recursion_limit = "256"]
 
 mod accounts;

@@ -24,7 +24,7 @@ pub(crate) struct CommandTime {
 
 impl CommandTime {
     /// Returns the upper bound in microseconds and the cumulative count of each bucket that is not empty.
-    pub fn histogram(&self) -> Vec<(u64, u64)> {
+    pub(crate) fn histogram(&self) -> Vec<(u64, u64)> {
         let mut sum = 0;
         let used = self.buckets.iter().enumerate().filter(|(_, count)| **count > 0);
         used.map(|(bucket, count)| {
@@ -69,7 +69,7 @@ impl CommandTimes {
     }
 
     /// Returns the commands that were called, sorted by name.
-    pub fn sorted(&self) -> Vec<CommandTime> {
+    pub(crate) fn sorted(&self) -> Vec<CommandTime> {
         let mut all: Vec<CommandTime> = self.0.iter().filter(|time| time.calls > 0).cloned().collect();
         all.order_by_key(|time| time.name);
         all

@@ -21,7 +21,7 @@ impl Default for CrossingCounts {
 }
 
 impl CrossingCounts {
-    pub fn add(&mut self, command: &'static str, effect: CrossingEffect, key: &[u8]) {
+    pub(crate) fn add(&mut self, command: &'static str, effect: CrossingEffect, key: &[u8]) {
         match self.rows.iter_mut().find(|row| row.effect == effect && row.command == command) {
             Some(row) => {
                 row.count += 1;
@@ -36,7 +36,7 @@ impl CrossingCounts {
         }
     }
 
-    pub fn report(&self, namespace: Namespace, commands: u64) -> PairCrossings {
+    pub(crate) fn report(&self, namespace: Namespace, commands: u64) -> PairCrossings {
         let observed_s = self.since.elapsed().as_secs();
         PairCrossings { namespace, observed_s, commands, crossings: self.rows.clone() }
     }

@@ -23,7 +23,7 @@ pub(crate) struct ClientLabel {
 
 impl ClientLabel {
     /// Returns the client's address. A client of a Unix socket has none, and gets a number instead.
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         self.peer.map_or_else(|| format!("unix:{}", self.connection), |peer| peer.to_string())
     }
 }
@@ -47,17 +47,17 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    pub fn new(peer: Option<SocketAddr>, namespace: Namespace) -> Meter {
+    pub(crate) fn new(peer: Option<SocketAddr>, namespace: Namespace) -> Meter {
         let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         let client = ClientLabel { connection, peer, name: Bytes::new() };
         Meter { client, namespace, totals: Arc::default(), calls: Vec::new() }
     }
 
-    pub fn set_name(&mut self, name: &[u8]) {
+    pub(crate) fn set_name(&mut self, name: &[u8]) {
         self.client.name = shorten(name);
     }
 
-    pub fn count_call(&mut self, name: &'static str) {
+    pub(crate) fn count_call(&mut self, name: &'static str) {
         match self.calls.iter_mut().find(|(known, _)| is_same_name(known, name)) {
             Some((_, count)) => *count += 1,
             None => self.calls.push((name, 1)),

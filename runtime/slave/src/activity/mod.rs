@@ -75,7 +75,7 @@ fn shortened_key((namespace, key): KeyRef<'_>) -> Key {
 
 impl PairActivity {
     /// Records a batch. `requests` yields the name of each request and the positions of its commands.
-    pub fn record_batch(
+    pub(crate) fn record_batch(
         &self,
         meter: &mut Meter,
         batch: AnsweredBatch<'_>,
@@ -125,7 +125,7 @@ impl PairActivity {
 
     /// Records a request that ran outside a batch. `name` is `None` if it has mostly waited for other
     /// clients, so that its duration means nothing.
-    pub fn record_alone(
+    pub(crate) fn record_alone(
         &self,
         meter: &mut Meter,
         name: Option<&'static str>,
@@ -144,20 +144,20 @@ impl PairActivity {
         }
     }
 
-    pub fn slow_log(&self) -> MappedMutexGuard<'_, SlowLog> {
+    pub(crate) fn slow_log(&self) -> MappedMutexGuard<'_, SlowLog> {
         MutexGuard::map(self.0.lock(), |state| &mut state.slow)
     }
 
-    pub fn crossings(&self) -> MappedMutexGuard<'_, CrossingCounts> {
+    pub(crate) fn crossings(&self) -> MappedMutexGuard<'_, CrossingCounts> {
         MutexGuard::map(self.0.lock(), |state| &mut state.crossings)
     }
 
-    pub fn command_times(&self) -> MappedMutexGuard<'_, CommandTimes> {
+    pub(crate) fn command_times(&self) -> MappedMutexGuard<'_, CommandTimes> {
         MutexGuard::map(self.0.lock(), |state| &mut state.times)
     }
 
     /// Returns the pair's report. Pass it through [`Activity::merged`], which sorts and limits its lists.
-    pub fn report(&self, slave: SlaveId) -> Activity {
+    pub(crate) fn report(&self, slave: SlaveId) -> Activity {
         let (now, since_ms) = (Instant::now(), of_servers::now_ms().saturating_sub(SLOW_REPORTED_MS));
         let state = &mut *self.0.lock();
         state.recent.advance(now);

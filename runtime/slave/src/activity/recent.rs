@@ -90,7 +90,7 @@ pub(super) struct RecentLoad {
 
 impl RecentLoad {
     /// Begins a new period if the current one is over. Call this before any other method.
-    pub fn advance(&mut self, now: Instant) {
+    pub(crate) fn advance(&mut self, now: Instant) {
         match self.span {
             Some((_, end)) if now < end => return,
             Some((_, end)) if now < end + PERIOD => {
@@ -104,7 +104,7 @@ impl RecentLoad {
         (self.requests, self.skip, self.gap) = (0, 0, 1);
     }
 
-    pub fn record_key(&mut self, key: KeyRef<'_>, bytes: usize) {
+    pub(crate) fn record_key(&mut self, key: KeyRef<'_>, bytes: usize) {
         let fingerprint = || dkc_kv::fingerprint(key.0.as_str(), key.1);
         if bytes >= BIG_MIN_BYTES {
             let row = self.big.row(fingerprint(), || KeySize { key: shortened_key(key), bytes: 0 });
@@ -125,7 +125,7 @@ impl RecentLoad {
         self.skip = (self.random >> 16) % (2 * self.gap - 1);
     }
 
-    pub fn record_client(&mut self, meter: &Meter, requests: usize, bytes: usize) {
+    pub(crate) fn record_client(&mut self, meter: &Meter, requests: usize, bytes: usize) {
         let client = &meter.client;
         let row = self.clients.row(client.connection, || ClientLoad {
             client: client.clone(),
@@ -142,7 +142,7 @@ impl RecentLoad {
     }
 
     /// Returns a report without slow commands.
-    pub fn report(&self, slave: SlaveId, now: Instant) -> Activity {
+    pub(crate) fn report(&self, slave: SlaveId, now: Instant) -> Activity {
         let covered = self.span.map_or(Duration::ZERO, |(started, _)| now.saturating_duration_since(started));
         let per_s = |count: u64| count.saturating_mul(1000).div_ceil((covered.as_millis() as u64).max(1000));
         let hot = |row: KeyRequests| HotKey {

@@ -102,19 +102,19 @@ impl SlowLog {
     }
 
     /// Returns the entries, the newest first.
-    pub fn entries(&self) -> impl Iterator<Item = &SlowEntry> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &SlowEntry> {
         self.entries.iter()
     }
 
-    pub fn remove_entries(&mut self, is_removed: impl Fn(&SlowEntry) -> bool) {
+    pub(crate) fn remove_entries(&mut self, is_removed: impl Fn(&SlowEntry) -> bool) {
         self.entries.retain(|entry| !is_removed(entry));
     }
 
-    pub fn entries_max(&self) -> usize {
+    pub(crate) fn entries_max(&self) -> usize {
         self.entries_max
     }
 
-    pub fn set_entries_max(&mut self, count: usize) {
+    pub(crate) fn set_entries_max(&mut self, count: usize) {
         self.entries_max = count;
         self.entries.truncate(count);
     }

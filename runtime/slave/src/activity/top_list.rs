@@ -35,7 +35,7 @@ impl<R> Default for TopList<R> {
 
 impl<R: Row> TopList<R> {
     /// Returns the row of the current period, which `new` creates if there is none.
-    pub fn row(&mut self, id: u64, new: impl FnOnce() -> R) -> &mut R {
+    pub(crate) fn row(&mut self, id: u64, new: impl FnOnce() -> R) -> &mut R {
         if self.current.len() >= ROWS_MAX {
             let mut rows: Vec<(u64, R)> = self.current.drain().collect();
             rows.select_nth_unstable_by_key(ROWS_MAX / 2, |(_, row)| Reverse(row.weight()));
@@ -45,12 +45,12 @@ impl<R: Row> TopList<R> {
     }
 
     /// Begins a new period. The current rows become the previous ones, and the older rows are dropped.
-    pub fn rotate(&mut self) {
+    pub(crate) fn rotate(&mut self) {
         self.previous = std::mem::take(&mut self.current);
     }
 
     /// Returns the row with this id, merged over both periods with [`Row::add_previous_period`].
-    pub fn get(&self, id: u64) -> Option<R> {
+    pub(crate) fn get(&self, id: u64) -> Option<R> {
         let mut rows = [&self.current, &self.previous].into_iter().filter_map(|rows| rows.get(&id));
         let mut sum = rows.next()?.clone();
         rows.for_each(|earlier| sum.add_previous_period(earlier));
@@ -58,7 +58,7 @@ impl<R: Row> TopList<R> {
     }
 
     /// Returns up to `count` rows, merged over both periods, the highest weight first.
-    pub fn heaviest(&self, count: usize) -> Vec<R> {
+    pub(crate) fn heaviest(&self, count: usize) -> Vec<R> {
         let only_previous = self.previous.keys().filter(|id| !self.current.contains_key(id));
         let mut rows: Vec<R> =
             self.current.keys().chain(only_previous).filter_map(|id| self.get(*id)).collect();

@@ -17,14 +17,14 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     /// Returns whether a later command must take effect after the command at this position.
-    pub fn has_dependent(&self, place: usize) -> bool {
+    pub(crate) fn has_dependent(&self, place: usize) -> bool {
         (place + 1..self.calls.len()).any(|later| self.depends(later, place))
     }
 
     /// Returns the positions and keys of the `mg` and `gat` commands whose records must be read before the
     /// batch runs, to see whether the commands can be part of a run (see `connection/probes.rs`). The list is
     /// empty if no later command depends on any of them.
-    pub fn probes(&self) -> Vec<(usize, Key)> {
+    pub(crate) fn probes(&self) -> Vec<(usize, Key)> {
         let open = (0..self.calls.len()).filter(|place| self.roles[*place].probe_max_bytes.is_some());
         if !open.clone().any(|place| self.has_dependent(place)) {
             return Vec::new();
@@ -40,7 +40,7 @@ impl<P: Protocol> PipelineBatch<P> {
     /// Records that a probe found a value of this size, and that the command need not claim the record: it is
     /// absent, not stale, or already claimed. If the size is within the command's `probe_max_bytes`, later
     /// commands may follow the command within a run.
-    pub fn note_fresh(&mut self, place: usize, value_bytes: usize) {
+    pub(crate) fn note_fresh(&mut self, place: usize, value_bytes: usize) {
         let role = &mut self.roles[place];
         if role.probe_max_bytes.is_some_and(|max_bytes| value_bytes <= max_bytes) {
             role.has_sequel = false;
@@ -49,13 +49,13 @@ impl<P: Protocol> PipelineBatch<P> {
 
     /// Stops the batch from using runs, so that [`Self::divide`] separates all commands that depend on each
     /// other.
-    pub fn separate_dependents(&mut self) {
+    pub(crate) fn separate_dependents(&mut self) {
         (self.lanes, self.must_divide) = (None, true);
     }
 
     /// Splits the batch at the first request that depends on an earlier one and cannot follow it within a
     /// run. Returns the second part, or `None` if there is no such request.
-    pub fn divide(&mut self) -> Option<PipelineBatch<P>> {
+    pub(crate) fn divide(&mut self) -> Option<PipelineBatch<P>> {
         let stays_together = self.has_dependencies();
         let must_wait = |pending: &PendingRequest<P::Answer>| {
             (0..pending.positions.start)

@@ -124,7 +124,7 @@ pub(super) struct PendingRequest<A> {
 impl<P: Protocol> PipelineBatch<P> {
     /// Creates a batch for at most `reads_max` commands, or `calls_max` once it has a write. Both limits must
     /// be at least 1.
-    pub fn new(reads_max: usize, calls_max: usize) -> PipelineBatch<P> {
+    pub(crate) fn new(reads_max: usize, calls_max: usize) -> PipelineBatch<P> {
         PipelineBatch {
             calls: Vec::new(),
             reads_max,
@@ -149,14 +149,14 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     /// Makes room for this many requests of one command each.
-    pub fn reserve(&mut self, requests: usize) {
+    pub(crate) fn reserve(&mut self, requests: usize) {
         self.calls.reserve(requests);
         self.touched.reserve(requests);
         self.roles.reserve(requests);
         self.answers.reserve(requests);
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.answers.len() >= REQUESTS_MAX
             || self.free_capacity() == 0
             || self.written_bytes >= WRITES_MAX_BYTES
@@ -166,14 +166,14 @@ impl<P: Protocol> PipelineBatch<P> {
         (if self.has_writes { self.calls_max } else { self.reads_max }).saturating_sub(self.calls.len())
     }
 
-    pub fn has_writes(&self) -> bool {
+    pub(crate) fn has_writes(&self) -> bool {
         self.has_writes
     }
 
     /// Adds a request, or returns it if it has to wait for the next batch. A request is split only if it has
     /// too many commands for an empty batch. Its remaining commands are then returned. If `router` is `None`,
     /// the batch forms no lanes, so a request that depends on an earlier one has to wait.
-    pub fn offer(
+    pub(crate) fn offer(
         &mut self,
         mut request: Request<P>,
         name: &'static str,
@@ -314,23 +314,23 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     /// Returns whether the batch has dependent commands that it plans to execute together.
-    pub fn has_dependencies(&self) -> bool {
+    pub(crate) fn has_dependencies(&self) -> bool {
         let has_lanes = self.lanes.as_ref().is_some_and(|lanes| !lanes.open.is_empty());
         !self.must_divide && (has_lanes || (self.is_sequence && self.calls.len() > 1))
     }
 
-    pub fn calls(&self) -> &[Call] {
+    pub(crate) fn calls(&self) -> &[Call] {
         &self.calls
     }
 
     /// Returns the positions of each request's commands.
-    pub fn requests(&self) -> impl Iterator<Item = Range<usize>> {
+    pub(crate) fn requests(&self) -> impl Iterator<Item = Range<usize>> {
         self.answers.iter().map(|pending| pending.positions.clone())
     }
 
     /// Arranges the commands for execution. Returns `None` if the batch has no dependencies and no barrier,
     /// so that all commands run concurrently.
-    pub fn take_plan(&mut self, router: &Router) -> Option<Plan> {
+    pub(crate) fn take_plan(&mut self, router: &Router) -> Option<Plan> {
         let lanes = self.lanes.take().filter(|lanes| !lanes.open.is_empty());
         let has_barrier = self.roles.iter().any(|role| role.is_barrier);
         let mut plan = Plan { has_barrier, ..Plan::default() };
@@ -369,25 +369,25 @@ impl<P: Protocol> PipelineBatch<P> {
         Some(plan)
     }
 
-    pub fn take_calls(&mut self) -> Vec<Call> {
+    pub(crate) fn take_calls(&mut self) -> Vec<Call> {
         std::mem::take(&mut self.calls)
     }
 
-    pub fn answers(&self) -> &[PendingRequest<P::Answer>] {
+    pub(crate) fn answers(&self) -> &[PendingRequest<P::Answer>] {
         &self.answers
     }
 
-    pub fn targets(&self) -> &[CommandTarget] {
+    pub(crate) fn targets(&self) -> &[CommandTarget] {
         &self.touched
     }
 
-    pub fn target_at(&self, place: usize) -> &CommandTarget {
+    pub(crate) fn target_at(&self, place: usize) -> &CommandTarget {
         &self.touched[place]
     }
 
     /// Returns the command that fetches the reply at this position after only its size has arrived. Returns
     /// `None` if the reply cannot be fetched again.
-    pub fn fetch(&self, place: usize) -> Option<Command> {
+    pub(crate) fn fetch(&self, place: usize) -> Option<Command> {
         let touched = &self.touched[place];
         Some(match touched.fetch.as_ref()? {
             Fetch::Record => Command::Read(Read::Get { key: touched.key.clone()? }),
@@ -399,7 +399,7 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     /// Returns the outcomes of a request's commands at these positions.
-    pub fn part<'a>(
+    pub(crate) fn part<'a>(
         &'a self,
         pending: &PendingRequest<P::Answer>,
         positions: Range<usize>,

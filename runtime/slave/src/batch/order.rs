@@ -46,17 +46,17 @@ pub(super) struct Role {
 }
 
 impl Role {
-    pub fn classify(command: &Command, may_write: bool, is_barrier: bool) -> Role {
+    pub(crate) fn classify(command: &Command, may_write: bool, is_barrier: bool) -> Role {
         let is_write = may_write || matches!(command, Command::Write(_));
         let kind = is_write.then(|| WriteKind::classify(command));
         Role { kind, is_barrier, has_sequel: may_write, probe_max_bytes: None, slot: None }
     }
 
-    pub fn is_write(self) -> bool {
+    pub(crate) fn is_write(self) -> bool {
         self.kind.is_some()
     }
 
-    pub fn depends_on(self, key: Option<&Key>, earlier: Role, earlier_key: Option<&Key>) -> bool {
+    pub(crate) fn depends_on(self, key: Option<&Key>, earlier: Role, earlier_key: Option<&Key>) -> bool {
         if self.slot.zip(earlier.slot).is_some_and(|(own, other)| own != other) {
             return false;
         }
@@ -79,7 +79,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub fn with_capacity(commands: usize) -> Summary {
+    pub(crate) fn with_capacity(commands: usize) -> Summary {
         Summary {
             count: 0,
             roles: Vec::new(),
@@ -87,7 +87,7 @@ impl Summary {
         }
     }
 
-    pub fn add(&mut self, role: Role, key: Option<&Key>) {
+    pub(crate) fn add(&mut self, role: Role, key: Option<&Key>) {
         self.count += 1;
         if !self.roles.iter().any(|known| (known.kind, known.is_barrier) == (role.kind, role.is_barrier)) {
             self.roles.push(Role { slot: None, ..role });
@@ -96,7 +96,7 @@ impl Summary {
     }
 
     /// Returns true if the command certainly depends on no added command.
-    pub fn is_independent(&self, role: Role, key: Option<&Key>) -> bool {
+    pub(crate) fn is_independent(&self, role: Role, key: Option<&Key>) -> bool {
         !self.roles.iter().any(|earlier| role.depends_on(None, *earlier, None))
             && key.is_none_or(|key| !self.key_hashes.contains(&hash_of(key)))
     }

@@ -28,15 +28,15 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub fn push(&mut self, mut bytes: &[u8]) {
+    pub(crate) fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             match self.chunks.back_mut().filter(|last| last.len() < last.capacity()) {
                 Some(last) => {
@@ -54,12 +54,12 @@ impl Queue {
     }
 
     /// Returns the oldest chunk of bytes, which is empty only if the queue is empty.
-    pub fn front(&self) -> &[u8] {
+    pub(crate) fn front(&self) -> &[u8] {
         self.chunks.front().map_or(&[], |chunk| chunk)
     }
 
     /// Removes `count` bytes, which must not exceed the length of [`Self::front`].
-    pub fn advance(&mut self, count: usize) {
+    pub(crate) fn advance(&mut self, count: usize) {
         let Some(chunk) = self.chunks.front_mut() else { return };
         chunk.advance(count);
         self.len -= count;
@@ -88,7 +88,7 @@ impl Backlog {
 
     /// Reserves memory for this many more bytes. Returns false if the backlog would exceed half of
     /// `slave_memory_bytes`, or if the slave has no free memory.
-    pub fn reserve(&mut self, memory: &Arc<Memory>, bytes: usize) -> bool {
+    pub(crate) fn reserve(&mut self, memory: &Arc<Memory>, bytes: usize) -> bool {
         if self.len() + bytes <= UNCOUNTED_BYTES {
             return true;
         }
@@ -101,7 +101,7 @@ impl Backlog {
     }
 
     /// Releases the memory of bytes that have left the queues.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         match &self.share {
             Some(share) if self.len() > 0 => share.settle(share.used_bytes().min(self.len() + SLACK_BYTES)),
             _ => self.share = None,

@@ -75,14 +75,14 @@ impl<P: Protocol> Execution<'_, '_, P> {
         outcomes
     }
 
-    pub fn note_writes(&self, positions: &[usize]) {
+    pub(crate) fn note_writes(&self, positions: &[usize]) {
         positions.iter().for_each(|place| self.connection.service.note_write(&self.calls[*place].command));
     }
 
     /// Executes the commands at these positions in order. The router executes nothing after a refused
     /// command, so this function resolves the refusal with `outcome_after_refusal` and sends the remaining
     /// commands as a new run. `to_send` returns the form in which a command is sent.
-    pub async fn run(&self, positions: &[usize], to_send: fn(&Command) -> Command) -> Vec<Outcome> {
+    pub(crate) async fn run(&self, positions: &[usize], to_send: fn(&Command) -> Command) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(positions.len());
         self.note_writes(positions);
         while outcomes.len() < positions.len() {
@@ -101,13 +101,13 @@ impl<P: Protocol> Execution<'_, '_, P> {
         outcomes
     }
 
-    pub fn admit(&self) -> Option<Arc<dyn AdmitValue>> {
+    pub(crate) fn admit(&self) -> Option<Arc<dyn AdmitValue>> {
         Some(self.admit.clone())
     }
 
     /// Returns the final outcome of a run's refused command, after repeating a read or running a write's
     /// fallback.
-    pub async fn outcome_after_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
+    pub(crate) async fn outcome_after_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
         if let read @ Command::Read(_) = &self.calls[place].command {
             // A read in a run goes through the log, so it can be refused for a reason that applies only to
             // writes. No later write of the run has started, so it is safe to repeat it as an ordinary read.

@@ -41,7 +41,7 @@ pub(super) struct ValueReservation {
 }
 
 impl ValueReservation {
-    pub fn new(share: Arc<MemoryShare>, bytes: usize) -> Arc<ValueReservation> {
+    pub(crate) fn new(share: Arc<MemoryShare>, bytes: usize) -> Arc<ValueReservation> {
         Arc::new(ValueReservation { share, left_bytes: AtomicUsize::new(bytes) })
     }
 }

@@ -26,10 +26,10 @@ const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 const DELIVERY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A TCP, TLS or Unix stream. The box hides its type, so that the code of a connection is compiled only once.
-pub type ClientStream = Box<dyn Transport>;
+pub(crate) type ClientStream = Box<dyn Transport>;
 
 /// A stream to a client.
-pub trait Transport: Stream {
+pub(crate) trait Transport: Stream {
     /// Returns the socket below the stream.
     fn socket(&self) -> Option<BorrowedFd<'_>> {
         None
@@ -92,24 +92,24 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub fn new(stream: ClientStream) -> Socket {
+    pub(crate) fn new(stream: ClientStream) -> Socket {
         let backlog = Backlog::default();
         Socket { stream, backlog, is_stalled: false, needs_flush: false, has_ended: false, failure: None }
     }
 
     /// Returns whether replies can no longer reach the client.
-    pub fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         self.failure.is_some()
     }
 
     /// Returns whether another program can continue on the stream.
-    pub fn is_plain(&mut self) -> bool {
+    pub(crate) fn is_plain(&mut self) -> bool {
         self.stream.tls().is_none()
     }
 
     /// Ends the stream without sending anything. Returns the bytes that must still be written to its socket,
     /// so that the client receives the `replies` and then the end.
-    pub fn last_bytes(&mut self, replies: Vec<u8>) -> io::Result<Vec<u8>> {
+    pub(crate) fn last_bytes(&mut self, replies: Vec<u8>) -> io::Result<Vec<u8>> {
         let Some(tls) = self.stream.tls() else { return Ok(replies) };
         tls.set_buffer_limit(None);
         tls.writer().write_all(&replies)?;
@@ -123,27 +123,27 @@ impl Socket {
     }
 
     /// Returns a descriptor that keeps the connection open after this value is dropped.
-    pub fn duplicate(&self) -> Option<OwnedFd> {
+    pub(crate) fn duplicate(&self) -> Option<OwnedFd> {
         self.stream.socket()?.try_clone_to_owned().ok()
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
     /// Stops all further reads from the stream. Called after a read has failed.
-    pub fn end_input(&mut self) {
+    pub(crate) fn end_input(&mut self) {
         self.has_ended = true;
     }
 
     /// Returns whether [`Self::poll_send`] has work to do.
-    pub fn has_unsent(&self, output: &Output) -> bool {
+    pub(crate) fn has_unsent(&self, output: &Output) -> bool {
         self.needs_flush || !output.is_empty() || !self.backlog.replies.is_empty()
     }
 
     /// Appends bytes to `input`, from the backlog if it has any, and otherwise from the stream. Returns their
     /// number, which is 0 at the end of the input.
-    pub async fn read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
+    pub(crate) async fn read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
         let queued = self.backlog.requests.front();
         if queued.is_empty() {
             return if self.has_ended { Ok(0) } else { self.stream.read_buf(input).await };
@@ -160,7 +160,12 @@ impl Socket {
     /// Waits until the client disconnects, so that its blocking command can be cancelled. A disconnect shows
     /// only after all input has been read, so this reads into `input` until that holds `input_max_bytes`, and
     /// then into the backlog. If the backlog cannot grow, it stops reading and never completes.
-    pub async fn until_closed(&mut self, input: &mut BytesMut, input_max_bytes: usize, memory: &Arc<Memory>) {
+    pub(crate) async fn until_closed(
+        &mut self,
+        input: &mut BytesMut,
+        input_max_bytes: usize,
+        memory: &Arc<Memory>,
+    ) {
         while input.len() < input_max_bytes {
             input.reserve(1);
             if !matches!(self.read(input).await, Ok(1..)) {
@@ -177,7 +182,7 @@ impl Socket {
     }
 
     /// Reads up to `bytes_max` into the backlog, and returns the number of bytes.
-    pub fn poll_read_ahead(&mut self, context: &mut Context<'_>, bytes_max: usize) -> Poll<usize> {
+    pub(crate) fn poll_read_ahead(&mut self, context: &mut Context<'_>, bytes_max: usize) -> Poll<usize> {
         let mut buffer = [0; CHUNK_BYTES];
         let mut buffer = ReadBuf::new(&mut buffer[..bytes_max]);
         let result = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
@@ -187,7 +192,7 @@ impl Socket {
     }
 
     /// Sends some of the replies, and returns the number of bytes. A failure discards all replies.
-    pub fn poll_send(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<usize> {
+    pub(crate) fn poll_send(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<usize> {
         if self.failure.is_none() {
             match ready!(self.poll_write(context, output)) {
                 Ok(count) => {
@@ -221,7 +226,7 @@ impl Socket {
 
     /// Discards input until the client's host has received all replies, or the client has closed its side.
     /// Unread input would make the kernel reset the closed connection and drop the rest of a reply.
-    pub async fn until_delivered(&mut self) -> io::Result<()> {
+    pub(crate) async fn until_delivered(&mut self) -> io::Result<()> {
         while !self.has_ended && self.stream.has_undelivered() {
             let mut discarded = BytesMut::with_capacity(CHUNK_BYTES);
             let reading = tokio::time::timeout(DELIVERY_INTERVAL, self.stream.read_buf(&mut discarded));
@@ -233,7 +238,7 @@ impl Socket {
     }
 
     /// Ends the output. Returns the error of an earlier write, if there was one.
-    pub async fn shutdown(&mut self) -> io::Result<()> {
+    pub(crate) async fn shutdown(&mut self) -> io::Result<()> {
         match self.failure.take() {
             Some(error) => Err(error),
             None => self.stream.shutdown().await,

@@ -39,43 +39,43 @@ impl Default for Window {
 
 impl Window {
     /// Returns the most commands that the next batch may have while it contains no write.
-    pub fn calls_max(&self) -> usize {
+    pub(crate) fn calls_max(&self) -> usize {
         (IN_FLIGHT_MAX_BYTES / self.value_bytes.max(1)).clamp(1, BATCH_MAX)
     }
 
     /// Returns the most commands that a batch with writes may have. Every additional batch would cost a log
     /// entry, so this limit follows only the observed value sizes and not the pessimistic initial guess.
-    pub fn calls_with_writes_max(&self) -> usize {
+    pub(crate) fn calls_with_writes_max(&self) -> usize {
         (IN_FLIGHT_MAX_BYTES / self.seen_bytes.max(1)).clamp(1, BATCH_MAX)
     }
 
     /// Updates the estimate. A large value raises it at once, and later batches without one let it decay.
-    pub fn learn(&mut self, outcomes: &[Outcome]) {
+    pub(crate) fn learn(&mut self, outcomes: &[Outcome]) {
         self.learn_size(outcomes.iter().map(value_bytes).max().unwrap_or(0));
     }
 
     /// Returns the size of the largest recent value.
-    pub fn recent_bytes(&self) -> usize {
+    pub(crate) fn recent_bytes(&self) -> usize {
         self.seen_bytes
     }
 
     /// Returns whether recent values took about as long to transfer as a round of replication.
-    pub fn has_seen_large_values(&self) -> bool {
+    pub(crate) fn has_seen_large_values(&self) -> bool {
         self.seen_bytes >= 64 * 1024
     }
 
     /// Returns whether the connection has read enough small values, and no others lately, to expect more.
-    pub fn expects_small_values(&self) -> bool {
+    pub(crate) fn expects_small_values(&self) -> bool {
         self.value_bytes <= LOGGED_VALUE_MAX_BYTES
     }
 
     /// Returns whether recent values were so small that the output would have copied them anyway.
-    pub fn has_seen_only_small_values(&self) -> bool {
+    pub(crate) fn has_seen_only_small_values(&self) -> bool {
         self.seen_bytes < SHARED_MIN_BYTES
     }
 
     /// Like [`Self::learn`], with the size of the batch's largest value.
-    pub fn learn_size(&mut self, largest: usize) {
+    pub(crate) fn learn_size(&mut self, largest: usize) {
         self.value_bytes = largest.max(self.value_bytes / 2);
         self.seen_bytes = largest.max(self.seen_bytes / 2);
     }
@@ -83,7 +83,7 @@ impl Window {
     /// Returns the memory to reserve for the values of these calls, assuming that each is as large as the
     /// largest recent one. Returns `None` if no call fetches a value, or if that size is at most
     /// `REPLY_BOUNDED_MAX_BYTES`.
-    pub fn expected_bytes(&self, calls: &[Call]) -> Option<usize> {
+    pub(crate) fn expected_bytes(&self, calls: &[Call]) -> Option<usize> {
         let reads = calls.iter().filter(|call| call.reply_is_bounded).count();
         (self.value_bytes > REPLY_BOUNDED_MAX_BYTES && reads > 0).then(|| reads * self.value_bytes)
     }

@@ -30,20 +30,20 @@ pub(crate) enum PrefixAccess {
 }
 
 impl Prefixes {
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Relaxed)
     }
 
     /// Switches counting on or off. The existing counts are kept.
-    pub fn switch(&self, is_on: bool) {
+    pub(crate) fn switch(&self, is_on: bool) {
         self.is_on.store(is_on, Ordering::Relaxed);
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.counts.lock().clear();
     }
 
-    pub fn note(&self, key: &[u8], access: PrefixAccess) {
+    pub(crate) fn note(&self, key: &[u8], access: PrefixAccess) {
         if !self.is_on() {
             return;
         }
@@ -61,7 +61,7 @@ impl Prefixes {
         }
     }
 
-    pub fn write(&self, out: &mut BytesMut) {
+    pub(crate) fn write(&self, out: &mut BytesMut) {
         self.counts.lock().iter().for_each(|(prefix, counts)| write_prefix(out, prefix, *counts));
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct ListingProgress {
 }
 
 impl ListingProgress {
-    pub fn new(listing: Listing) -> ListingProgress {
+    pub(crate) fn new(listing: Listing) -> ListingProgress {
         ListingProgress { listing, after: Bytes::new(), namespace: None, written_keys: 0 }
     }
 

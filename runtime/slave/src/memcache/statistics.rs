@@ -49,12 +49,12 @@ impl Counters for Statistics {
 }
 
 impl Statistics {
-    pub fn count_get(&self, key: &[u8], is_hit: bool) {
+    pub(crate) fn count_get(&self, key: &[u8], is_hit: bool) {
         self.count_gets(std::iter::once((key, is_hit)));
     }
 
     /// Counts gets, each with its key and whether it was a hit.
-    pub fn count_gets<'k>(&self, gets: impl Iterator<Item = (&'k [u8], bool)>) {
+    pub(crate) fn count_gets<'k>(&self, gets: impl Iterator<Item = (&'k [u8], bool)>) {
         let (mut hits, mut misses) = (0, 0);
         for (key, is_hit) in gets {
             *(if is_hit { &mut hits } else { &mut misses }) += 1;
@@ -66,7 +66,7 @@ impl Statistics {
     }
 
     /// Counts a write that got this reply.
-    pub fn count_write(&self, key: &[u8], kind: WriteKind, reply: &Reply) {
+    pub(crate) fn count_write(&self, key: &[u8], kind: WriteKind, reply: &Reply) {
         self.commands.count_write(kind, reply);
         match kind {
             WriteKind::Store | WriteKind::Cas => self.prefixes.note(key, PrefixAccess::Set),
@@ -77,7 +77,7 @@ impl Statistics {
 }
 
 impl CommandCounters {
-    pub fn count_touch(&self, is_hit: bool) {
+    pub(crate) fn count_touch(&self, is_hit: bool) {
         add(&self.cmd_touch, 1);
         add(if is_hit { &self.touch_hits } else { &self.touch_misses }, 1);
     }
@@ -119,13 +119,13 @@ pub(crate) enum WriteKind {
 
 impl WriteKind {
     /// Returns `None` for a read.
-    pub fn of_command(command: &Command) -> Option<WriteKind> {
+    pub(crate) fn of_command(command: &Command) -> Option<WriteKind> {
         if let Command::Write(write) = command { Some(WriteKind::of(write)) } else { None }
     }
 
     /// Returns the command name under which statistics report all writes of this kind. For example, `add` and
     /// `append` appear as `set`.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             WriteKind::Store => "set",
             WriteKind::Cas => "cas",
@@ -136,7 +136,7 @@ impl WriteKind {
         }
     }
 
-    pub fn of(write: &Write) -> WriteKind {
+    pub(crate) fn of(write: &Write) -> WriteKind {
         match write {
             Write::Store {
                 mode:

@@ -66,7 +66,7 @@ pub(crate) struct Follower {
 
 impl Follower {
     /// Continues with the partner that the slave had before its restart, if any.
-    pub fn load(slave: Arc<Slave>, cache: Arc<dyn CachedReads>) -> Follower {
+    pub(crate) fn load(slave: Arc<Slave>, cache: Arc<dyn CachedReads>) -> Follower {
         let directory = slave.directory.join(layout::PARTNER_DIR);
         let saved = SavedPartner::read(&directory).map_err(|error| error.to_string());
         let mut follower = Follower {
@@ -120,7 +120,7 @@ impl Follower {
 
     /// Checks the roles of both clusters periodically, and at once when one of them answers that it is
     /// fenced. Never returns.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         // Delay the first check, to give the router time to connect.
         let mut interval = PAIRED_INTERVAL;
         loop {

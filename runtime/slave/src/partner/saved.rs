@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 const STATE_FILE: &str = "partner.json";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedPartner {
+pub(crate) struct SavedPartner {
     pub cluster: ClusterId,
     /// The slave's identity in the partner cluster.
     pub node: NodeUuid,
@@ -30,23 +30,23 @@ pub struct SavedPartner {
 }
 
 impl SavedPartner {
-    pub fn read(directory: &Path) -> io::Result<Option<SavedPartner>> {
+    pub(crate) fn read(directory: &Path) -> io::Result<Option<SavedPartner>> {
         let bytes = durable_file::if_exists(std::fs::read(directory.join(STATE_FILE)))?;
         Ok(bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
     }
 
-    pub fn write(&self, directory: &Path) -> io::Result<()> {
+    pub(crate) fn write(&self, directory: &Path) -> io::Result<()> {
         durable_file::replace(&directory.join(STATE_FILE), &serde_json::to_vec(self)?, PRIVATE_MODE)
     }
 }
 
 /// Writes the partner's CA certificates, and the slave's key with its chain.
-pub fn write_certificates(directory: &Path, anchors: &str, node: &str) -> io::Result<()> {
+pub(crate) fn write_certificates(directory: &Path, anchors: &str, node: &str) -> io::Result<()> {
     durable_file::create_private_directory(&directory.join(layout::TLS_DIR))?;
     durable_file::replace(&directory.join(layout::TLS_CA), anchors.as_bytes(), PRIVATE_MODE)?;
     durable_file::replace(&directory.join(layout::TLS_CERT), node.as_bytes(), PRIVATE_MODE)
 }
 
-pub fn remove(directory: &Path) -> io::Result<()> {
+pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     std::fs::remove_dir_all(directory)
 }

@@ -68,14 +68,14 @@ impl Findings {
 pub(crate) struct RedisPairs(Mutex<Vec<Weak<Service<Resp>>>>);
 
 impl RedisPairs {
-    pub fn add(&self, pair: &Arc<Service<Resp>>) {
+    pub(crate) fn add(&self, pair: &Arc<Service<Resp>>) {
         let mut all = self.0.lock();
         all.retain(|pair| pair.strong_count() > 0);
         all.push(Arc::downgrade(pair));
     }
 
     /// Carries out the task in a packed question, and returns the packed result.
-    pub fn answer(&self, question: &Bytes) -> Bytes {
+    pub(crate) fn answer(&self, question: &Bytes) -> Bytes {
         let pairs = Vec::from_iter(self.0.lock().iter().filter_map(Weak::upgrade));
         let question =
             unpack::<Question>(question, "question of a slave").map_err(|bad| format!("ERR {bad}"));

@@ -66,7 +66,7 @@ impl WaitProgress {
         WaitProgress { until_ms: left_ms.map(|left_ms| clock::now_ms().saturating_add(left_ms)), after }
     }
 
-    pub fn apply_to(&self, blocking: &mut BlockingCommand) {
+    pub(crate) fn apply_to(&self, blocking: &mut BlockingCommand) {
         blocking.timeout_ms = self.until_ms.map(|until_ms| until_ms.saturating_sub(clock::now_ms()));
         wait_for_new_entries(&mut blocking.operation);
         if let Act::Stream(StreamAct::Read { after, .. }) = &mut blocking.operation.act

@@ -30,7 +30,7 @@ const MONITORED_MAX_BYTES: usize = 64 * 1024;
 const MONITOR_KEPT: Duration = Duration::from_secs(10);
 
 /// The part of a connection's state that other connections can access.
-pub struct Client {
+pub(crate) struct Client {
     pub id: u64,
     address: String,
     since: Instant,
@@ -45,7 +45,7 @@ pub struct Client {
 
 /// The mutable state of a client, most of which `CLIENT LIST` reports.
 #[derive(Default)]
-pub struct ClientDetails {
+pub(crate) struct ClientDetails {
     pub name: Bytes,
     /// The library's name and version, from `CLIENT SETINFO`.
     pub library: [Bytes; 2],
@@ -73,7 +73,7 @@ struct Monitor {
 }
 
 #[derive(Default)]
-pub struct Clients {
+pub(crate) struct Clients {
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
     /// The monitoring clients by id.
     monitors: Mutex<BTreeMap<u64, Monitor>>,
@@ -86,7 +86,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn add(&self, id: u64, meter: &Meter) -> Arc<Client> {
+    pub(crate) fn add(&self, id: u64, meter: &Meter) -> Arc<Client> {
         let (address, totals) = (meter.client.address(), meter.totals.clone());
         let (shown, killed, inbox, has_inbox) = Default::default();
         let client =
@@ -96,7 +96,7 @@ impl Clients {
     }
 
     /// Returns the numbers of clients that subscribe, and that have turned tracking on.
-    pub fn subscribed_and_tracking(&self) -> (usize, usize) {
+    pub(crate) fn subscribed_and_tracking(&self) -> (usize, usize) {
         self.all.lock().values().fold((0, 0), |(subscribed, tracking), client| {
             let shown = client.shown.lock();
             (
@@ -106,7 +106,7 @@ impl Clients {
         })
     }
 
-    pub fn remove(&self, id: u64) {
+    pub(crate) fn remove(&self, id: u64) {
         self.all.lock().remove(&id);
         self.end_monitor(id);
     }
@@ -114,7 +114,7 @@ impl Clients {
     /// Closes the connections to this pair that are logged in as one of these deleted ACL users, except for
     /// the client with the id `except`. Connections to other pairs close when they next reload their user and
     /// find it gone.
-    pub fn close_for_users(&self, users: &[&str], except: u64) {
+    pub(crate) fn close_for_users(&self, users: &[&str], except: u64) {
         let all: Vec<_> = self.all.lock().values().filter(|client| client.id != except).cloned().collect();
         for client in all {
             if client.shown.lock().user.as_deref().is_some_and(|user| users.contains(&user)) {
@@ -124,7 +124,7 @@ impl Clients {
     }
 
     /// Tells every tracking client to drop all cached keys, even if it has read none.
-    pub fn announce_flush(&self) {
+    pub(crate) fn announce_flush(&self) {
         let all = self.all.lock().clone();
         for client in all.values() {
             let Some(redirect) = client.shown.lock().redirect else { continue };
@@ -136,36 +136,36 @@ impl Clients {
     }
 
     /// Returns false if the client is already monitoring.
-    pub fn add_monitor(&self, id: u64, databases: u32, inbox: Arc<Inbox>) -> bool {
+    pub(crate) fn add_monitor(&self, id: u64, databases: u32, inbox: Arc<Inbox>) -> bool {
         self.is_attended.store(true, Ordering::Relaxed);
         self.monitors.lock().insert(id, Monitor { databases, inbox, expires_at: None }).is_none()
     }
 
-    pub fn end_monitor(&self, id: u64) {
+    pub(crate) fn end_monitor(&self, id: u64) {
         self.monitors.lock().remove(&id);
     }
 
-    pub fn is_monitor(&self, id: u64) -> bool {
+    pub(crate) fn is_monitor(&self, id: u64) -> bool {
         self.monitors.lock().contains_key(&id)
     }
 
-    pub fn get(&self, id: &[u8]) -> Result<Option<Arc<Client>>, String> {
+    pub(crate) fn get(&self, id: &[u8]) -> Result<Option<Arc<Client>>, String> {
         let id = parse_exact(id).ok_or("ERR value is not an integer or out of range")?;
         Ok(self.all.lock().get(&(id as u64)).cloned())
     }
 
-    pub fn paused_until(&self, is_write: impl Fn() -> bool) -> Option<Instant> {
+    pub(crate) fn paused_until(&self, is_write: impl Fn() -> bool) -> Option<Instant> {
         let (until, is_of_all) = self.is_attended.load(Ordering::Relaxed).then(|| *self.pause.lock())??;
         (Instant::now() < until && (is_of_all || is_write())).then_some(until)
     }
 
-    pub async fn end_of_pause(&self, is_write: bool) {
+    pub(crate) async fn end_of_pause(&self, is_write: bool) {
         while let (unpaused, Some(until)) = (self.unpaused.notified(), self.paused_until(|| is_write)) {
             let _ = tokio::time::timeout_at(until, unpaused).await;
         }
     }
 
-    pub fn pause(&self, args: &[Bytes]) -> Result<(), String> {
+    pub(crate) fn pause(&self, args: &[Bytes]) -> Result<(), String> {
         let ms = parse_exact(&args[0])
             .and_then(|ms| i32::try_from(ms).ok())
             .ok_or("ERR timeout is not an integer or out of range")?;
@@ -180,12 +180,12 @@ impl Clients {
         Ok(())
     }
 
-    pub fn unpause(&self) {
+    pub(crate) fn unpause(&self) {
         *self.pause.lock() = None;
         self.unpaused.notify_waiters();
     }
 
-    pub fn unblock(&self, args: &[Bytes]) -> Result<bool, String> {
+    pub(crate) fn unblock(&self, args: &[Bytes]) -> Result<bool, String> {
         let is_error = parse_either_option(args, ["timeout", "error"])
             .ok_or("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")?;
         let unblock = self.get(&args[0])?.and_then(|client| client.shown.lock().unblock.take());

@@ -18,7 +18,7 @@ const WAITING_MAX_BYTES: usize = 32 * 1024 * 1024;
 const BYTES_PER_TAKE: usize = 64 * 1024;
 
 /// An item that is pushed to a client.
-pub enum PushItem {
+pub(crate) enum PushItem {
     Message {
         /// The pattern that matched the channel, for a pattern subscription.
         pattern: Option<Bytes>,
@@ -45,7 +45,7 @@ impl PushItem {
     }
 }
 
-pub struct Inbox {
+pub(crate) struct Inbox {
     waiting: Mutex<InboxQueue>,
     share: Arc<MemoryShare>,
     changed: Notify,
@@ -60,11 +60,11 @@ struct InboxQueue {
 }
 
 impl Inbox {
-    pub fn new(share: Arc<MemoryShare>) -> Inbox {
+    pub(crate) fn new(share: Arc<MemoryShare>) -> Inbox {
         Inbox { waiting: Mutex::default(), share, changed: Notify::new() }
     }
 
-    pub fn put(&self, letter: PushItem) {
+    pub(crate) fn put(&self, letter: PushItem) {
         let mut waiting = self.waiting.lock();
         if waiting.is_closed {
             return;
@@ -86,18 +86,18 @@ impl Inbox {
     }
 
     /// Refuses further messages. The connection ends after it has sent the queued ones.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.waiting.lock().is_closed = true;
         self.changed.notify_one();
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.waiting.lock().is_closed
     }
 
     /// Removes and returns the oldest messages, up to about [`BYTES_PER_TAKE`]. The list is empty if none are
     /// queued. Returns `None` once the inbox is closed and empty.
-    pub fn take(&self) -> Option<Vec<PushItem>> {
+    pub(crate) fn take(&self) -> Option<Vec<PushItem>> {
         let mut waiting = self.waiting.lock();
         let (mut letters, before) = (Vec::new(), waiting.bytes);
         while before - waiting.bytes < BYTES_PER_TAKE
@@ -113,7 +113,7 @@ impl Inbox {
     }
 
     /// Waits until the inbox has a message or is closed.
-    pub async fn until_ready(&self) {
+    pub(crate) async fn until_ready(&self) {
         let is_empty = |waiting: &InboxQueue| waiting.letters.is_empty() && !waiting.is_closed;
         while is_empty(&self.waiting.lock()) {
             self.changed.notified().await;

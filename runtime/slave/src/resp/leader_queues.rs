@@ -27,12 +27,12 @@ pub(super) struct LeaderQueues {
 }
 
 impl LeaderQueues {
-    pub fn new(service: Arc<Service<Resp>>) -> LeaderQueues {
+    pub(crate) fn new(service: Arc<Service<Resp>>) -> LeaderQueues {
         LeaderQueues { service, departures: Vec::new() }
     }
 
     /// Waits in each tablet of the keys, and returns the first reply.
-    pub async fn wait(&mut self, namespace: &Namespace, wait: Wait) -> Outcome {
+    pub(crate) async fn wait(&mut self, namespace: &Namespace, wait: Wait) -> Outcome {
         let slot = slot_of(namespace, &wait.looks[0].key);
         if wait.looks[1..].iter().all(|check| slot_of(namespace, &check.key) == slot) {
             return self.service.router.execute(query(namespace, wait)).await;

@@ -21,7 +21,7 @@ pub(super) enum Repeats {
 
 impl Repeats {
     /// Returns the reply if the request continues the series and one is left. Any other request ends it.
-    pub fn take_reply(&mut self, request: &Request) -> Option<Value> {
+    pub(crate) fn take_reply(&mut self, request: &Request) -> Option<Value> {
         match (&mut *self, request) {
             (Repeats::None, _) => None,
             (Repeats::Count(count), Request::Count) => Some(count.clone()),
@@ -34,7 +34,7 @@ impl Repeats {
     }
 
     /// Returns how many keys the next `RANDOMKEY` should draw.
-    pub fn draws(&self) -> usize {
+    pub(crate) fn draws(&self) -> usize {
         if matches!(self, Repeats::RandomKeys(_)) { DRAWS_TOGETHER } else { 1 }
     }
 }

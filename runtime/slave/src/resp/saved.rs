@@ -52,7 +52,7 @@ pub(super) struct SavedSharedState {
 }
 
 impl SavedSharedState {
-    pub fn of(service: &Service<Resp>) -> SavedSharedState {
+    pub(crate) fn of(service: &Service<Resp>) -> SavedSharedState {
         let (clients, scripts) = (&service.common.clients, service.common.scripts.cached().into_iter());
         let left_ms = |until: Instant| until.saturating_duration_since(Instant::now()).as_millis() as u64;
         let pauses_reads = clients.paused_until(|| false).is_some();
@@ -63,7 +63,7 @@ impl SavedSharedState {
         }
     }
 
-    pub fn restore(self, service: &Service<Resp>) {
+    pub(crate) fn restore(self, service: &Service<Resp>) {
         service.statistics.commands.clients_numbered.fetch_max(self.last_client_id, Ordering::Relaxed);
         for (digest, source) in self.scripts {
             service.common.scripts.restore(digest.0, source.0);

@@ -26,14 +26,14 @@ const TTL: Duration = Duration::from_secs(1);
 const ATTEMPTS_MAX: usize = 16;
 
 /// A value that is stored as text in one field of a hash, such as a user or a library.
-pub trait Setting: PartialEq {
+pub(crate) trait Setting: PartialEq {
     /// The key of the hash that holds all values of this type.
     const KEY: &'static str;
     fn of_text(text: &str) -> Self;
     fn text(&self) -> String;
 }
 
-pub type SettingsByName<T> = BTreeMap<String, Arc<T>>;
+pub(crate) type SettingsByName<T> = BTreeMap<String, Arc<T>>;
 
 struct SettingsSnapshot<T> {
     requested_at: Instant,
@@ -44,7 +44,7 @@ struct SettingsSnapshot<T> {
 }
 
 #[derive(Default)]
-pub struct Settings<T> {
+pub(crate) struct Settings<T> {
     last: Mutex<Option<SettingsSnapshot<T>>>,
     /// Makes callers take turns to read from the cluster, so that waiting callers can share one read. A
     /// caller reuses another's result only if that read began after its own call. After waiting one second
@@ -53,7 +53,7 @@ pub struct Settings<T> {
 }
 
 impl<T: Setting> Settings<T> {
-    pub fn if_fresh(&self) -> Option<Arc<SettingsByName<T>>> {
+    pub(crate) fn if_fresh(&self) -> Option<Arc<SettingsByName<T>>> {
         self.last
             .lock()
             .as_ref()
@@ -62,12 +62,12 @@ impl<T: Setting> Settings<T> {
     }
 
     /// Returns the cached copy, regardless of its age.
-    pub fn if_known(&self) -> Option<Arc<SettingsByName<T>>> {
+    pub(crate) fn if_known(&self) -> Option<Arc<SettingsByName<T>>> {
         self.last.lock().as_ref().map(|last| last.all.clone())
     }
 
     /// Returns a copy that includes every change completed before this call.
-    pub async fn latest(&self, service: &Service<Resp>) -> Result<Arc<SettingsByName<T>>, String> {
+    pub(crate) async fn latest(&self, service: &Service<Resp>) -> Result<Arc<SettingsByName<T>>, String> {
         Ok(self.read(service).await?.1)
     }
 
@@ -131,7 +131,7 @@ impl<T: Setting> Settings<T> {
 
     /// Applies `change` to the users or libraries stored in the cluster, atomically. It starts over if
     /// another client has changed them in the meantime, so `change` may run several times.
-    pub async fn change(
+    pub(crate) async fn change(
         &self,
         service: &Service<Resp>,
         change: impl Fn(&mut SettingsByName<T>) -> CommandResult,

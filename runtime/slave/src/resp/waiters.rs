@@ -47,14 +47,19 @@ pub(super) struct Waiter<'a> {
 impl Waiters {
     /// Returns the ticket of a client that waits at several leaders. Like a leader's ticket, it is the time
     /// in microseconds. Its last digits are random, so that it rarely equals the ticket of another node.
-    pub fn new_ticket(&self) -> u64 {
+    pub(crate) fn new_ticket(&self) -> u64 {
         let mut last = self.last_ticket.lock();
         *last = (*last + 1).max(of_servers::now_ms().saturating_mul(1000) + 100 + random::unique_u64() % 800);
         *last
     }
 
     /// Adds a client. Returns `None` for `XREAD`, whose clients do not compete, because it consumes nothing.
-    pub fn enter(&self, namespace: &Namespace, checks: &[Operation], rank: Rank) -> Option<Waiter<'_>> {
+    pub(crate) fn enter(
+        &self,
+        namespace: &Namespace,
+        checks: &[Operation],
+        rank: Rank,
+    ) -> Option<Waiter<'_>> {
         if checks.iter().any(|check| matches!(check.act, Act::Stream(StreamAct::Read { .. }))) {
             return None;
         }
@@ -65,14 +70,14 @@ impl Waiters {
 }
 
 impl Waiter<'_> {
-    pub fn is_at_front(&self) -> bool {
+    pub(crate) fn is_at_front(&self) -> bool {
         self.all.queues.lock()[&self.queue_id]
             .keys()
             .nth(FRONT_CLIENTS)
             .is_none_or(|behind| self.rank < *behind)
     }
 
-    pub async fn until_at_front(&self) {
+    pub(crate) async fn until_at_front(&self) {
         while !self.is_at_front() {
             self.advanced.notified().await;
         }

@@ -12,17 +12,17 @@ const OVER_BUDGET: &str = "would load or change more than 256 MiB and has change
 pub(super) struct Client(Answers);
 
 impl Client {
-    pub async fn of(slave: &TestSlave) -> Client {
+    pub(crate) async fn of(slave: &TestSlave) -> Client {
         Client(Answers::new(TcpStream::connect(&slave.redis).await.unwrap()))
     }
 
-    pub async fn send(&mut self, args: &[&str]) -> RespReply {
+    pub(crate) async fn send(&mut self, args: &[&str]) -> RespReply {
         self.0.stream.write_all(&encode(args)).await.unwrap();
         self.0.next().await
     }
 
     /// Sends the commands of a line, which are separated by semicolons, and returns the last answer.
-    pub async fn ask(&mut self, line: &str) -> String {
+    pub(crate) async fn ask(&mut self, line: &str) -> String {
         let mut answer = String::new();
         for command in line.split("; ") {
             answer = flat(self.send(&command.split(' ').collect::<Vec<_>>()).await);

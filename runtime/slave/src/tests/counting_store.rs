@@ -23,7 +23,7 @@ pub(super) struct Cost {
 }
 
 impl Cost {
-    pub fn add_writes(&mut self, changes: &Changes) {
+    pub(crate) fn add_writes(&mut self, changes: &Changes) {
         for (row, value) in changes {
             self.rows_written += 1;
             self.bytes_written += (row.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
@@ -31,7 +31,7 @@ impl Cost {
         }
     }
 
-    pub fn add_reads(&mut self, rows: &CountedRows<'_>) {
+    pub(crate) fn add_reads(&mut self, rows: &CountedRows<'_>) {
         self.rows_visited += rows.store.rows_visited() - rows.visited_before;
         self.bytes_read += rows.bytes.get();
     }
@@ -52,7 +52,7 @@ pub(super) struct CountedRows<'s> {
 }
 
 impl CountedRows<'_> {
-    pub fn new(store: &TabletStore) -> CountedRows<'_> {
+    pub(crate) fn new(store: &TabletStore) -> CountedRows<'_> {
         CountedRows { store, visited_before: store.rows_visited(), bytes: Cell::new(0) }
     }
 

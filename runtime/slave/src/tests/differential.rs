@@ -25,13 +25,13 @@ pub(super) struct Memcached {
 }
 
 impl Memcached {
-    pub fn start() -> Memcached {
+    pub(crate) fn start() -> Memcached {
         // Starts memcached without the LRU maintainer thread, which briefly holds references to the items
         // that it moves.
         Memcached::start_with(&["-t", "1", "-m", "64", "-o", "no_modern"])
     }
 
-    pub fn start_with(options: &[&str]) -> Memcached {
+    pub(crate) fn start_with(options: &[&str]) -> Memcached {
         let address = free_address().to_string();
         let (host, port) = address.rsplit_once(':').unwrap();
         let args = ["-u", "nobody", "-U", "0", "-l", host, "-p", port];
@@ -40,7 +40,7 @@ impl Memcached {
         Memcached { process, listen: address }
     }
 
-    pub async fn connect(&self) -> TcpStream {
+    pub(crate) async fn connect(&self) -> TcpStream {
         let until = Instant::now() + LIMIT;
         loop {
             match TcpStream::connect(&self.listen).await {
@@ -63,12 +63,12 @@ impl Drop for Memcached {
 pub(super) struct Random(pub u64);
 
 impl Random {
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
     }
 
-    pub fn pick<'a>(&mut self, args: &[&'a str]) -> &'a str {
+    pub(crate) fn pick<'a>(&mut self, args: &[&'a str]) -> &'a str {
         args[self.below(args.len() as u64) as usize]
     }
 

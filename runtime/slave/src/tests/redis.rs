@@ -29,15 +29,15 @@ pub(super) struct Redis {
 }
 
 impl Redis {
-    pub fn start() -> Redis {
+    pub(crate) fn start() -> Redis {
         Redis::start_with(&[])
     }
 
-    pub fn start_with(options: &[&str]) -> Redis {
+    pub(crate) fn start_with(options: &[&str]) -> Redis {
         Redis::start_program("redis-server", options)
     }
 
-    pub fn start_program(program: &str, options: &[&str]) -> Redis {
+    pub(crate) fn start_program(program: &str, options: &[&str]) -> Redis {
         let address = free_address().to_string();
         let (host, port) = address.rsplit_once(':').unwrap();
         let args =
@@ -46,7 +46,7 @@ impl Redis {
         Redis { process, listen: address }
     }
 
-    pub async fn connect(&self) -> TcpStream {
+    pub(crate) async fn connect(&self) -> TcpStream {
         let until = Instant::now() + LIMIT;
         loop {
             match TcpStream::connect(&self.listen).await {
@@ -81,7 +81,7 @@ pub(super) struct Answers<S = TcpStream> {
 }
 
 impl<S: AsyncReadExt + Unpin> Answers<S> {
-    pub fn new(stream: S) -> Answers<S> {
+    pub(crate) fn new(stream: S) -> Answers<S> {
         Answers { stream, read: Vec::new(), at: 0 }
     }
 
@@ -106,7 +106,7 @@ impl<S: AsyncReadExt + Unpin> Answers<S> {
         line
     }
 
-    pub async fn next(&mut self) -> RespReply {
+    pub(crate) async fn next(&mut self) -> RespReply {
         if self.at == self.read.len() {
             self.read.clear();
             self.at = 0;

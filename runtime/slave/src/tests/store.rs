@@ -60,7 +60,7 @@ impl Default for Store {
 }
 
 impl Store {
-    pub fn with_limit(value_max_bytes: usize) -> Store {
+    pub(crate) fn with_limit(value_max_bytes: usize) -> Store {
         let directory = Arc::new(TempDir::new().unwrap());
         Store {
             state: Mutex::default(),
@@ -75,11 +75,11 @@ impl Store {
         }
     }
 
-    pub fn at_time_of_day() -> Store {
+    pub(crate) fn at_time_of_day() -> Store {
         Store { is_at_time_of_day: true, ..Store::default() }
     }
 
-    pub fn with_tablets(self, tablet_count: u16) -> Store {
+    pub(crate) fn with_tablets(self, tablet_count: u16) -> Store {
         Store { tablet_count, ..self }
     }
 
@@ -89,29 +89,29 @@ impl Store {
 
     /// Moves all rows into the engine. From now on, writes are answered as usual but not committed, so that
     /// every command meets the same data.
-    pub async fn freeze(&self) {
+    pub(crate) async fn freeze(&self) {
         self.storage.ingest().await.unwrap();
         self.state.lock().is_frozen = true;
     }
 
     /// Counts the entries that changed a key, an element or the counters of a namespace.
-    pub fn data_changes(&self) -> u64 {
+    pub(crate) fn data_changes(&self) -> u64 {
         self.state.lock().data_changes
     }
 
     /// The cost of the commands since the last call. Retries and the slave's requests for settings are left
     /// out.
-    pub fn take_cost(&self) -> Cost {
+    pub(crate) fn take_cost(&self) -> Cost {
         std::mem::take(&mut self.state.lock().cost)
     }
 
     /// Moves all rows from memory into the engine.
-    pub async fn ingest(&self) {
+    pub(crate) async fn ingest(&self) {
         self.storage.ingest().await.unwrap();
     }
 
     /// Applies the empty entries with which a leader removes the elements of deleted collections.
-    pub fn remove_garbage(&self) {
+    pub(crate) fn remove_garbage(&self) {
         let (state, now_ms) = (&mut *self.state.lock(), self.now_ms());
         for (tablet, rows) in state.tablets.values_mut() {
             while tablet.next_expiry_ms().is_some_and(|at_ms| at_ms <= now_ms) {
@@ -127,7 +127,7 @@ impl Store {
         Tablet::open(rows, self.value_max_bytes, ALL_SLOTS).unwrap()
     }
 
-    pub fn carry_out(&self, request: &Request, tablet: TabletId) -> Act {
+    pub(crate) fn carry_out(&self, request: &Request, tablet: TabletId) -> Act {
         if let Err(over) = request.command.check_limits(self.value_max_bytes) {
             return Act::Answer(Answer::Refused(over.to_string()));
         }

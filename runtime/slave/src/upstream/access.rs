@@ -9,7 +9,7 @@ const PASSWORD_FILE_MAX_BYTES: usize = 4096;
 
 /// Connects and logs in. `access.sentinel` is set if the server is a Sentinel that gets its primary's
 /// password. A refused password is then ignored, because a Sentinel often requires none.
-pub async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<dyn Stream>, String> {
+pub(crate) async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<dyn Stream>, String> {
     let tls = match &access.ca_file {
         Some(path) => {
             Some(ClientTls::with_trusted(&read(path).await?).map_err(|reason| format!("{path}: {reason}"))?)

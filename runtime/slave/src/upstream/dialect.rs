@@ -101,7 +101,7 @@ pub(crate) struct UpstreamRecord {
 
 impl UpstreamRecord {
     /// Returns a record without expiring fields.
-    pub fn new(content: Content, flags: u32, expires_at_ms: Option<u64>) -> UpstreamRecord {
+    pub(crate) fn new(content: Content, flags: u32, expires_at_ms: Option<u64>) -> UpstreamRecord {
         UpstreamRecord { content, flags, expires_at_ms, field_expiries: Vec::new() }
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    pub fn new(
+    pub(crate) fn new(
         address: NodeAddress,
         access: &UpstreamAccess,
         dialect: &'static dyn Dialect,
@@ -78,7 +78,7 @@ impl Discovery {
     /// Asks the first [`QUERIED_MAX`] known Sentinels or cluster nodes for the primaries, and updates the
     /// list of known ones. Returns the answer with the highest configuration epoch, or the reason why there
     /// is none.
-    pub async fn newest_topology(&mut self) -> Result<Topology, String> {
+    pub(crate) async fn newest_topology(&mut self) -> Result<Topology, String> {
         if !self.saved.is_empty() {
             self.restore_known().await;
         }
@@ -131,7 +131,7 @@ impl Discovery {
     }
 
     /// Returns the addresses of the known Sentinels or cluster nodes.
-    pub fn addresses(&self) -> BTreeSet<NodeAddress> {
+    pub(crate) fn addresses(&self) -> BTreeSet<NodeAddress> {
         self.known.iter().map(|link| link.address.clone()).gather()
     }
 

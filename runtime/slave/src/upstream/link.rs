@@ -77,7 +77,7 @@ impl Breaker {
 }
 
 impl Link {
-    pub fn new(address: NodeAddress, access: UpstreamAccess) -> Link {
+    pub(crate) fn new(address: NodeAddress, access: UpstreamAccess) -> Link {
         Link {
             access,
             address,
@@ -91,22 +91,22 @@ impl Link {
 
     /// Makes exchanges fail while the upstream server is a Redis replica. A replica answers reads, but can
     /// lack keys.
-    pub fn requiring_primary(self, dialect: &'static dyn Dialect) -> Link {
+    pub(crate) fn requiring_primary(self, dialect: &'static dyn Dialect) -> Link {
         Link { role_check: Some(dialect), ..self }
     }
 
     /// Returns when the newest connection was opened. The server may have restarted just before that.
-    pub fn last_connected(&self) -> Option<Instant> {
+    pub(crate) fn last_connected(&self) -> Option<Instant> {
         *self.last_connected.lock()
     }
 
     /// Returns the error of the last exchange, or `None` if it succeeded.
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         self.breaker.lock().last_error.clone()
     }
 
     /// Sends pipelined requests and parses `count` replies with `read`.
-    pub async fn exchange<T>(
+    pub(crate) async fn exchange<T>(
         &self,
         sent: &[u8],
         count: usize,

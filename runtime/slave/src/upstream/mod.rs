@@ -142,7 +142,7 @@ struct UnsettledKey {
 }
 
 impl Upstream {
-    pub fn new(
+    pub(crate) fn new(
         pair: &config::Pair,
         configured: config::Upstream,
         dialect: &'static dyn Dialect,
@@ -166,7 +166,7 @@ impl Upstream {
         }
     }
 
-    pub fn status(&self) -> UpstreamStatus {
+    pub(crate) fn status(&self) -> UpstreamStatus {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &self.counters;
         let last = Duration::from_millis(count(&self.found_ms));
@@ -187,7 +187,7 @@ impl Upstream {
 
     /// Returns whether the key is internal to the migration: a mark, which records a client's write of
     /// another key, or the temporary copy of a fetched item.
-    pub fn is_own(key: &[u8]) -> bool {
+    pub(crate) fn is_own(key: &[u8]) -> bool {
         [upstream_marks::MARK, STAGED].iter().any(|suffix| upstream_marks::is_name(key, suffix))
     }
 
@@ -195,7 +195,7 @@ impl Upstream {
     /// if necessary. For each key that they write, it writes a mark, the hidden key that stops further
     /// fetches. It skips unconditional sets with a long TTL or none, whose marks `settle` writes afterwards.
     /// Returns one result per command. A command with an error must not be executed.
-    pub async fn prepare(&self, commands: &[&Command]) -> Vec<Result<(), RouteError>> {
+    pub(crate) async fn prepare(&self, commands: &[&Command]) -> Vec<Result<(), RouteError>> {
         let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten_key(command).is_none()));
         let failed = self.fetch_missing(uses).await.failed;
         let reason = |command: &Command| {
@@ -208,7 +208,7 @@ impl Upstream {
     /// Call this after executing the commands. For each successful set that `prepare` has skipped, it writes
     /// the key's mark, the hidden key that stops fetches from the upstream. If that fails, the outcome of the
     /// set becomes unknown, because the upstream's old value could return once the new one is gone.
-    pub async fn settle<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c mut Outcome)>) {
+    pub(crate) async fn settle<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c mut Outcome)>) {
         let (mut wanted, mut outcomes) = (Vec::new(), HashMap::<Key, Vec<&mut Outcome>>::new());
         for (command, outcome) in done.filter(|(_, outcome)| matches!(outcome, Ok(Reply::Stored { .. }))) {
             let access = KeyAccess { reads: false, writes: true };
@@ -230,7 +230,7 @@ impl Upstream {
     }
 
     /// Fetches keys from the upstream for gets, if the cluster lacks them.
-    pub async fn fetch_for_gets(&self, keys: impl Iterator<Item = Key>) -> FetchReport {
+    pub(crate) async fn fetch_for_gets(&self, keys: impl Iterator<Item = Key>) -> FetchReport {
         let uses = keys.map(|key| (key, KeyAccess { reads: true, writes: false })).collect();
         let mut report = self.fetch_missing(uses).await;
         if self.dialect.is_cache() {
@@ -240,14 +240,14 @@ impl Upstream {
     }
 
     /// Returns whether the pair also copies its clients' writes to the upstream (`--upstream-writes both`).
-    pub fn copies_writes(&self) -> bool {
+    pub(crate) fn copies_writes(&self) -> bool {
         self.configured.writes == UpstreamWrites::Both
     }
 
     /// Copies the keys that these commands have written from the cluster to the upstream, if the pair is
     /// configured to. Commands that definitely failed are skipped, because the upstream may hold the only
     /// copy of their keys.
-    pub async fn copy_written<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c Outcome)>) {
+    pub(crate) async fn copy_written<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c Outcome)>) {
         let is_done = |outcome: &Outcome| !outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
         let keys: HashSet<Key> = match self.configured.writes {
             UpstreamWrites::Cluster => return,
@@ -270,7 +270,7 @@ impl Upstream {
     /// Flushes the upstream's database for this namespace. It fails if the pair is configured not to write to
     /// the upstream. Call this before flushing the cluster, and do not flush the cluster if it fails, because
     /// the keys would be copied back.
-    pub async fn flush(&self, namespace: &Namespace) -> Result<(), RouteError> {
+    pub(crate) async fn flush(&self, namespace: &Namespace) -> Result<(), RouteError> {
         let address = &self.configured.address;
         if self.configured.writes == UpstreamWrites::Cluster {
             return Err(RouteError::Refused(format!(

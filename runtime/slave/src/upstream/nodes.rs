@@ -77,7 +77,7 @@ async fn refresh_while_idle(nodes: Weak<Nodes>, mut saved: SavedNodes) {
 impl Nodes {
     /// Creates the routing state for an upstream. If the upstream has Sentinels or is a cluster, this also
     /// starts a worker that refreshes the list of primaries periodically.
-    pub fn start(
+    pub(crate) fn start(
         pair: &Pair,
         address: NodeAddress,
         dialect: &'static dyn Dialect,
@@ -99,12 +99,12 @@ impl Nodes {
     }
 
     /// Returns the upstream database that corresponds to the pair's database 0.
-    pub fn first_database(&self) -> u32 {
+    pub(crate) fn first_database(&self) -> u32 {
         self.access.database.unwrap_or(0).into()
     }
 
     /// Returns the error of the last refresh, or of the last exchange with a primary, if it failed.
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         let state = self.state.lock();
         state.error.clone().or_else(|| {
             let (link, reason) =
@@ -195,7 +195,7 @@ impl Nodes {
 
     /// Sends each key's request to its primary, and returns the replies in key order. `put` appends the
     /// request for the key at an index.
-    pub async fn exchange<T>(
+    pub(crate) async fn exchange<T>(
         &self,
         keys: &[UpstreamKey],
         put: impl Fn(usize, &mut BytesMut),
@@ -224,7 +224,7 @@ impl Nodes {
     }
 
     /// Sends one request to every primary, and returns their replies.
-    pub async fn exchange_with_all<T>(
+    pub(crate) async fn exchange_with_all<T>(
         &self,
         sent: &[u8],
         read: impl Fn(&mut BytesMut) -> Result<Option<T>, String>,

@@ -30,14 +30,14 @@ fn file_name(pair: &Pair) -> Option<String> {
 
 impl SavedNodes {
     /// Reads the pair's file in the slave's data directory. A missing or damaged file has no addresses.
-    pub fn load(data: &Path, pair: &Pair) -> SavedNodes {
+    pub(crate) fn load(data: &Path, pair: &Pair) -> SavedNodes {
         let path = data.join(file_name(pair).unwrap_or_default());
         let addresses = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         SavedNodes { path, addresses: addresses.unwrap_or_default() }
     }
 
     /// Writes the file if the addresses have changed. After a failure, the next call tries again.
-    pub async fn update(&mut self, addresses: BTreeSet<NodeAddress>) {
+    pub(crate) async fn update(&mut self, addresses: BTreeSet<NodeAddress>) {
         if addresses == self.addresses {
             return;
         }

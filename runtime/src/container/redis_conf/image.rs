@@ -31,7 +31,7 @@ const MOUNTS: [(&str, &str); 6] = [
 ];
 
 /// Looks up a variable of the environment.
-pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Returns the directives that the variables stand for.
 pub(super) fn directives(variables: Variables<'_>) -> Result<Vec<Directive>, String> {
@@ -74,7 +74,7 @@ pub(super) fn requires_password(variables: Variables<'_>) -> bool {
 
 /// Refuses a path that another image would use, unless one of the `used` paths is inside it. `root` is the
 /// container's root.
-pub fn check_mounts(root: &Path, used: &[&Path]) -> Result<(), String> {
+pub(crate) fn check_mounts(root: &Path, used: &[&Path]) -> Result<(), String> {
     let is_ignored =
         |mount: &str| root.join(&mount[1..]).exists() && !used.iter().any(|path| path.starts_with(mount));
     match MOUNTS.into_iter().find(|(mount, _)| is_ignored(mount)) {
@@ -85,7 +85,7 @@ pub fn check_mounts(root: &Path, used: &[&Path]) -> Result<(), String> {
 
 /// Refuses a setting `dir` that names a volume outside the store's directory, which may not be kept. In the
 /// image, only a mount makes such a directory exist.
-pub fn check_dir(dir: &Path, store: &Path) -> Result<(), String> {
+pub(crate) fn check_dir(dir: &Path, store: &Path) -> Result<(), String> {
     let (Ok(dir), store) = (dir.canonicalize(), store.canonicalize().unwrap_or(store.into())) else {
         return Ok(());
     };

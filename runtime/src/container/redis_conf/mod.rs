@@ -21,7 +21,7 @@ use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{DATABASES, Parameter, PasswordHash, Setting};
 use dkc_resp::acl::User;
 use dkc_resp::units::size_bytes;
-pub use image::{Variables, check_dir, check_mounts};
+pub(crate) use image::{Variables, check_dir, check_mounts};
 use syntax::Directive;
 pub use unsupported::is_tuning_directive;
 
@@ -42,7 +42,7 @@ const NAMED_MAX: usize = 8;
 
 /// An address of the directive `bind`.
 #[derive(Debug, PartialEq)]
-pub struct BindAddress {
+pub(crate) struct BindAddress {
     pub ip: IpAddr,
     /// Whether to skip the address if this host does not have it.
     pub is_optional: bool,
@@ -50,7 +50,7 @@ pub struct BindAddress {
 
 /// The settings that a `redis.conf` and the options after it ask for.
 #[derive(Debug, Default, PartialEq)]
-pub struct RedisConf {
+pub(crate) struct RedisConf {
     /// Whether the user has configured `serve` as a Redis, with a file or any setting of Redis. The settings
     /// `bind`, `protected-mode` and `timeout` do not count.
     pub is_given: bool,
@@ -80,7 +80,7 @@ pub struct RedisConf {
 impl RedisConf {
     /// Reads `[FILE] [--NAME VALUE...]...`. A later directive replaces an earlier one. In the image, its
     /// `variables` come between the file and the options.
-    pub fn read(words: &[String], variables: Option<Variables<'_>>) -> Result<RedisConf, String> {
+    pub(crate) fn read(words: &[String], variables: Option<Variables<'_>>) -> Result<RedisConf, String> {
         let path = words.first().filter(|word| !word.starts_with('-'));
         // Redis is protected by default, but its images are not.
         let mut directives = match variables {
@@ -218,14 +218,14 @@ impl RedisConf {
     }
 
     /// Returns `SIZE:POLICY` for the parameter `quotas`, if there is a limit.
-    pub fn quota(&self) -> Option<String> {
+    pub(crate) fn quota(&self) -> Option<String> {
         (self.maxmemory_bytes > 0)
             .then(|| format!("{}:{}", self.maxmemory_bytes, self.eviction.unwrap_or("refuse")))
     }
 
     /// Returns the data of Redis in this directory. If it has both kinds, `appendonly` must say which is
     /// current.
-    pub fn data_file_in(&self, directory: &Path) -> Result<Option<PathBuf>, String> {
+    pub(crate) fn data_file_in(&self, directory: &Path) -> Result<Option<PathBuf>, String> {
         let [log_directory, log, snapshot] = DATA_FILES.map(|(key, usual)| {
             let name = self.data_files.get(key).map_or(usual.as_ref(), PathBuf::as_path);
             Some(directory.join(name)).filter(|path| name.file_name().is_some() && path.exists())
@@ -242,7 +242,7 @@ impl RedisConf {
     }
 
     /// Describes how `serve` differs from a Redis with these settings.
-    pub fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes: Vec<String> = self.differences.iter().copied().map(String::from).collect();
         let names: Vec<&str> = self.without_effect.iter().map(String::as_str).collect();
         match names.len() {

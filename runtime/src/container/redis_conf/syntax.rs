@@ -7,7 +7,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const SECRET_MARKS: [&str; 7] = ["auth", "command", "module", "pass", "secret", "sentinel", "user"];
 
 /// One line of a file, or one option.
-pub struct Directive {
+pub(crate) struct Directive {
     /// Locates the directive in a message, such as `redis.conf:7` or `--port`.
     pub place: String,
     /// The name, in lower case.
@@ -18,7 +18,7 @@ pub struct Directive {
 impl Directive {
     /// Whether a message may repeat the name although it is unknown. The first word of a line can be a
     /// password if it stands alone, has lost the space before it, or continues the previous line.
-    pub fn has_printable_name(&self, previous: Option<&Directive>) -> bool {
+    pub(crate) fn has_printable_name(&self, previous: Option<&Directive>) -> bool {
         let may_be_secret = |item: &Directive| SECRET_MARKS.iter().any(|mark| item.name.contains(mark));
         self.name.bytes().all(|byte| byte.is_ascii_lowercase() || b"-_".contains(&byte))
             && self.values.first().is_some_and(|value| !value.starts_with(b"#"))
@@ -28,7 +28,7 @@ impl Directive {
 }
 
 /// Parses the text of a file. As in Redis, `#` begins a comment only at the start of a line.
-pub fn parse_file(path: &str, text: &[u8]) -> Result<Vec<Directive>, String> {
+pub(crate) fn parse_file(path: &str, text: &[u8]) -> Result<Vec<Directive>, String> {
     if text.contains(&0) {
         return Err(format!("{path} is not a text file in UTF-8"));
     }
@@ -51,7 +51,7 @@ pub fn parse_file(path: &str, text: &[u8]) -> Result<Vec<Directive>, String> {
 }
 
 /// Parses options of the forms `--name value...`, `--name=value` and `"--name value..."`.
-pub fn parse_options(words: &[String]) -> Result<Vec<Directive>, String> {
+pub(crate) fn parse_options(words: &[String]) -> Result<Vec<Directive>, String> {
     let (mut directives, mut words) = (Vec::new(), words.iter().peekable());
     while let Some(word) = words.next() {
         let option = word.strip_prefix("--").ok_or("expected at most one file, and then --NAME VALUE")?;
@@ -72,7 +72,7 @@ pub fn parse_options(words: &[String]) -> Result<Vec<Directive>, String> {
 
 /// Parses a variable that holds options. They are located by the variable's name, because any word may be a
 /// part of a password.
-pub fn parse_variable(name: &str, options: &str) -> Result<Vec<Directive>, String> {
+pub(crate) fn parse_variable(name: &str, options: &str) -> Result<Vec<Directive>, String> {
     let words = split(name, options.as_bytes())?;
     let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word).into_owned()));
     let directives = parse_options(&words).map_err(|_| format!("{name}: expected --NAME VALUE"))?;

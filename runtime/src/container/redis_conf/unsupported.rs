@@ -51,7 +51,7 @@ pub fn is_tuning_directive(name: &str) -> bool {
 }
 
 /// Fails unless the directive can be left out safely. The error shows an unknown name only if `is_printable`.
-pub fn check(name: &str, value: &str, is_printable: bool) -> Result<(), String> {
+pub(crate) fn check(name: &str, value: &str, is_printable: bool) -> Result<(), String> {
     match REFUSED.into_iter().find(|(names, ..)| is_among(name, names)) {
         Some((_, off, _)) if value == off => Ok(()),
         Some((.., equivalent)) => Err(format!("serve does not support {name}; {equivalent}")),

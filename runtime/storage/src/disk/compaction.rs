@@ -41,7 +41,7 @@ const NICENESS: i32 = 10;
 /// While a step lacks disk space, it is retried at this interval.
 const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct Compactor {
+pub(crate) struct Compactor {
     pub tree: Tree,
     /// Held during a step. It is fair, so that a sweep and the thread take turns.
     turn: FairMutex<()>,
@@ -68,7 +68,7 @@ struct State {
 }
 
 impl Compactor {
-    pub fn new(rows: Keyspace) -> Compactor {
+    pub(crate) fn new(rows: Keyspace) -> Compactor {
         let tree = Tree::new(rows);
         let state = State {
             planner: Planner::new(tree.shape()),
@@ -91,7 +91,7 @@ impl Compactor {
     }
 
     /// Pays the debt until [`Compactor::close`] is called or a step fails.
-    pub fn run(&self) {
+    pub(crate) fn run(&self) {
         while self.wait_for_news() {
             if let Err(error) = self.catch_up() {
                 tracing::error!(%error, "a compaction has failed");
@@ -118,11 +118,11 @@ impl Compactor {
     }
 
     /// Tells the thread and the writers that the levels have changed.
-    pub fn notify(&self) {
+    pub(crate) fn notify(&self) {
         self.update(|state| state.has_news = true);
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.update(|state| state.is_closing = true);
     }
 
@@ -136,16 +136,16 @@ impl Compactor {
         self.wake.notify_one();
     }
 
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    pub fn debt_bytes(&self) -> u64 {
+    pub(crate) fn debt_bytes(&self) -> u64 {
         self.state.lock().planner.debt_bytes(&self.tree.shape())
     }
 
     /// Implements [`crate::engine::Engine::pressure`].
-    pub fn pressure(&self, memory_bytes: u64) -> f64 {
+    pub(crate) fn pressure(&self, memory_bytes: u64) -> f64 {
         let runs = self.waiting_runs.load(Ordering::Relaxed);
         if runs == 0 {
             return 0.0;
@@ -159,7 +159,7 @@ impl Compactor {
     }
 
     /// Makes steps until no debt is left, or the disk has no room for the next one.
-    pub fn catch_up(&self) -> fjall::Result<()> {
+    pub(crate) fn catch_up(&self) -> fjall::Result<()> {
         loop {
             let _turn = self.turn.lock();
             self.drop_abandoned()?;
@@ -233,7 +233,7 @@ impl Compactor {
     }
 
     /// Drops the tables that lie within `range`: at once, or after the current step.
-    pub fn forget(&self, range: Range<Vec<u8>>) -> fjall::Result<()> {
+    pub(crate) fn forget(&self, range: Range<Vec<u8>>) -> fjall::Result<()> {
         self.state.lock().abandoned.push(range);
         let dropped = self.turn_if_soon().map_or(Ok(()), |_turn| self.drop_abandoned());
         self.notify();
@@ -248,7 +248,7 @@ impl Compactor {
     }
 
     /// Compacts a small store completely. In a large store, begins a sweep.
-    pub fn merge(&self, is_awaited: bool) -> fjall::Result<()> {
+    pub(crate) fn merge(&self, is_awaited: bool) -> fjall::Result<()> {
         if !is_merged_at_once(self.tree.shape().total_bytes()) {
             self.state.lock().sweep = (0, 1);
             return self.sweep(is_awaited);
@@ -259,13 +259,13 @@ impl Compactor {
         self.remove_obsolete_files()
     }
 
-    pub fn is_sweeping(&self) -> bool {
+    pub(crate) fn is_sweeping(&self) -> bool {
         self.state.lock().sweep.0 < LAST
     }
 
     /// Makes the next steps of a sweep. It moves as much out of a level as it finds there, so it ends even
     /// while rows are added.
-    pub fn sweep(&self, is_awaited: bool) -> fjall::Result<()> {
+    pub(crate) fn sweep(&self, is_awaited: bool) -> fjall::Result<()> {
         let (mut level, mut left_bytes) = self.state.lock().sweep;
         let mut steps = 0;
         while level < LAST && steps < SWEEP_STEPS {
@@ -286,7 +286,7 @@ impl Compactor {
     }
 
     /// Removes obsolete files, unless a step is under way, which will do so.
-    pub fn release(&self) -> fjall::Result<()> {
+    pub(crate) fn release(&self) -> fjall::Result<()> {
         self.turn_if_soon().map_or(Ok(()), |_turn| self.remove_obsolete_files())
     }
 

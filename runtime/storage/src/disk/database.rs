@@ -18,10 +18,10 @@ use crate::scale::scaled;
 use crate::space::blob_files::SEPARATE_FROM_BYTES;
 use crate::{StorageError, StorageOptions};
 
-pub const ENGINE_DIRECTORY: &str = "fjall";
+pub(crate) const ENGINE_DIRECTORY: &str = "fjall";
 /// The engine's subdirectory that has one numbered directory for each keyspace.
-pub const KEYSPACES_DIRECTORY: &str = "keyspaces";
-pub const ROWS_KEYSPACE: &str = "rows";
+pub(crate) const KEYSPACES_DIRECTORY: &str = "keyspaces";
+pub(crate) const ROWS_KEYSPACE: &str = "rows";
 const CATALOG_FILE: &str = "catalog";
 const CATALOG_MODE: u32 = 0o600;
 /// The threshold of the keyspace's stored strategy. Releases up to 0.3.0 use it after a rollback.
@@ -40,7 +40,7 @@ const VALUE_FILE_BYTES: u64 = 8 << 20;
 /// Stores that older releases created still have it turned on.
 const NEVER_STALE: f32 = 2.0;
 
-pub fn open_database(
+pub(crate) fn open_database(
     directory: &Path,
     options: &StorageOptions,
     rules: Option<CompactionRules>,
@@ -67,7 +67,7 @@ fn open_files_max() -> usize {
     (allowed / OPEN_FILES_DIVISOR).clamp(*OPEN_FILES.start(), *OPEN_FILES.end()) as usize
 }
 
-pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
+pub(crate) fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
     let separation = KvSeparationOptions::default()
         .separation_threshold(SEPARATE_FROM_BYTES)
         .file_target_size(scaled(VALUE_FILE_BYTES))
@@ -109,14 +109,14 @@ fn skip_sequence_zero(rows: &Keyspace) -> fjall::Result<()> {
     ingestion.finish()
 }
 
-pub fn read_catalog(directory: &Path) -> Result<Option<String>, StorageError> {
+pub(crate) fn read_catalog(directory: &Path) -> Result<Option<String>, StorageError> {
     let path = directory.join(CATALOG_FILE);
     let bytes = if_exists(fs::read(&path)).map_err(StorageError::io("read", path))?;
     Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Replaces the catalog file atomically and durably.
-pub fn write_catalog(directory: &Path, text: &str) -> Result<(), StorageError> {
+pub(crate) fn write_catalog(directory: &Path, text: &str) -> Result<(), StorageError> {
     let path = directory.join(CATALOG_FILE);
     dkc_platform::durable_file::replace(&path, text.as_bytes(), CATALOG_MODE)
         .map_err(StorageError::io("write", path.clone()))
@@ -124,7 +124,7 @@ pub fn write_catalog(directory: &Path, text: &str) -> Result<(), StorageError> {
 
 /// Creates the compaction filters, which drop the rows of incarnations that are no longer in use, and of
 /// slots that no tablet claims after a split.
-pub struct CompactionRules {
+pub(crate) struct CompactionRules {
     pub incarnations: Arc<Incarnations>,
 }
 

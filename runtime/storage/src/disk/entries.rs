@@ -16,15 +16,15 @@ use super::tree::{Tree, overlapping};
 use crate::engine::VisitEntry;
 
 type Bounds<'k> = (Bound<&'k [u8]>, Bound<&'k [u8]>);
-pub type LiveRows = Box<dyn DoubleEndedIterator<Item = IterGuardImpl> + Send>;
+pub(crate) type LiveRows = Box<dyn DoubleEndedIterator<Item = IterGuardImpl> + Send>;
 
 /// Returns the newest rows. `Keyspace::range` would panic if a compaction ended while it starts.
-pub fn live_rows(rows: &Keyspace, bounds: Bounds<'_>) -> LiveRows {
+pub(crate) fn live_rows(rows: &Keyspace, bounds: Bounds<'_>) -> LiveRows {
     rows.tree.range::<&[u8], _>(bounds, SeqNo::MAX, None)
 }
 
 /// Implements [`crate::engine::View::scan_entries`].
-pub fn scan(tree: &Tree, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> fjall::Result<()> {
+pub(crate) fn scan(tree: &Tree, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> fjall::Result<()> {
     let (list, (start, end)) = (tree.tables(), bounds(from, to));
     let range = &(start.map(Slice::from), end.map(Slice::from));
     let runs = list.runs.iter().map(|run| overlapping(run, from, to)).filter(|run| !run.is_empty());

@@ -18,7 +18,11 @@ const VERSION_BEFORE: &str = "1";
 
 /// Converts the directory if the catalog `text` has format 1, and returns the new catalog's text. Returns any
 /// other `text` unchanged, and leaves it to the caller to reject an unknown format.
-pub fn take_over(directory: &Path, text: String, options: &StorageOptions) -> Result<String, StorageError> {
+pub(crate) fn take_over(
+    directory: &Path,
+    text: String,
+    options: &StorageOptions,
+) -> Result<String, StorageError> {
     if version_of(&text, directory)? != VERSION_BEFORE {
         return Ok(text);
     }
@@ -59,7 +63,10 @@ fn copy_rows(database: &Database, catalog: &CatalogFile, directory: &Path) -> Re
     ingestion.finish().map_err(error())
 }
 
-pub fn remove_keyspaces(database: &Database, is_removed: impl Fn(&str) -> bool) -> Result<(), StorageError> {
+pub(crate) fn remove_keyspaces(
+    database: &Database,
+    is_removed: impl Fn(&str) -> bool,
+) -> Result<(), StorageError> {
     for name in database.list_keyspace_names().iter().filter(|name| is_removed(name)) {
         let error = || StorageError::engine("remove a keyspace");
         let keyspace = database.keyspace(name, Default::default).map_err(error())?;

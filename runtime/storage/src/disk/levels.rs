@@ -17,15 +17,15 @@ use lsm_tree::compaction::{CompactionStrategy, Leveled, MoveDown, PullDown};
 
 use crate::scale::scaled;
 
-pub const LAST: usize = 6;
+pub(crate) const LAST: usize = 6;
 /// Level 0 is compacted when it has this many runs, or this size.
-pub const DUE_RUNS: u64 = 7;
-pub const DUE_BYTES: u64 = 512 << 20;
+pub(crate) const DUE_RUNS: u64 = 7;
+pub(crate) const DUE_BYTES: u64 = 512 << 20;
 const TOP_MIN_BYTES: u64 = 32 << 20;
 /// The bounds of the ratio between the sizes of two levels. A level is added at the upper one.
 const RATIO_MIN: f64 = 4.0;
 const RATIO_MAX: f64 = 10.0;
-pub const TABLE_MIN_BYTES: u64 = 16 << 20;
+pub(crate) const TABLE_MIN_BYTES: u64 = 16 << 20;
 const TABLE_BYTES: u64 = 64 << 20;
 const TABLE_MAX_BYTES: u64 = 256 << 20;
 /// The last level is never a step's source, so its larger tables add only their overhang to a step.
@@ -42,7 +42,7 @@ const NO_LIMIT: f64 = 1e18;
 
 /// The sizes of the levels.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Shape {
+pub(crate) struct Shape {
     pub bytes: [u64; LAST + 1],
     /// The sorted runs and the tables of level 0.
     pub runs: u64,
@@ -52,14 +52,14 @@ pub struct Shape {
 type Strategy = Arc<dyn CompactionStrategy + Send + Sync>;
 
 /// One compaction, which takes a whole level or a few of its tables.
-pub struct Step {
+pub(crate) struct Step {
     pub strategy: Strategy,
     /// The free space that it needs.
     pub room_bytes: u64,
 }
 
 impl Shape {
-    pub fn total_bytes(&self) -> u64 {
+    pub(crate) fn total_bytes(&self) -> u64 {
         self.bytes.iter().sum()
     }
 
@@ -79,7 +79,7 @@ impl Shape {
 
 /// The memory of the planning between steps.
 #[derive(Clone, Copy)]
-pub struct Planner {
+pub(crate) struct Planner {
     /// The shape before level 0 was last compacted.
     earlier: Shape,
     /// The levels in which the engine has found nothing to do. It cannot take a table that reaches beyond the
@@ -88,13 +88,13 @@ pub struct Planner {
 }
 
 impl Planner {
-    pub fn new(mut shape: Shape) -> Planner {
+    pub(crate) fn new(mut shape: Shape) -> Planner {
         shape.bytes[0] = scaled(DUE_BYTES);
         Planner { earlier: shape, is_stuck: [false; LAST] }
     }
 
     /// Records the outcome of a step for `level`, which was planned for the shape `before`.
-    pub fn record(&mut self, level: usize, before: Shape, has_changed: bool) {
+    pub(crate) fn record(&mut self, level: usize, before: Shape, has_changed: bool) {
         if has_changed && level == 0 {
             *self = Planner { earlier: before, is_stuck: [false; LAST] };
         }
@@ -102,7 +102,7 @@ impl Planner {
     }
 
     /// Gives every level another attempt.
-    pub fn retry_all(&mut self) {
+    pub(crate) fn retry_all(&mut self) {
         self.is_stuck = [false; LAST];
     }
 
@@ -130,7 +130,7 @@ impl Planner {
     }
 
     /// Returns the level that exceeds its target by the largest factor, or `None` if there is no debt.
-    pub fn next_level(&self, shape: &Shape) -> Option<usize> {
+    pub(crate) fn next_level(&self, shape: &Shape) -> Option<usize> {
         let first_score = shape.first_score();
         let score = |level: usize| {
             if level == 0 {
@@ -146,7 +146,7 @@ impl Planner {
     }
 
     /// Estimates the bytes that compaction must write until every level is within its target.
-    pub fn debt_bytes(&self, shape: &Shape) -> u64 {
+    pub(crate) fn debt_bytes(&self, shape: &Shape) -> u64 {
         let mut excess = if shape.first_score() >= 1.0 { shape.bytes[0] } else { 0 };
         let rewrites_top = excess > 0 && !Planner { earlier: *shape, ..*self }.adds_level(shape);
         let mut debt = if rewrites_top { excess + shape.bytes[shape.top()] } else { excess };
@@ -160,7 +160,7 @@ impl Planner {
     }
 
     /// Returns the steps that can move rows of `level` downwards, in the order in which to try them.
-    pub fn steps(&self, shape: &Shape, level: usize, wants_all: bool) -> Vec<Step> {
+    pub(crate) fn steps(&self, shape: &Shape, level: usize, wants_all: bool) -> Vec<Step> {
         if level == 0 {
             return vec![Planner { earlier: *shape, ..*self }.first_step(shape)];
         }

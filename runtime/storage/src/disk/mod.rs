@@ -69,7 +69,7 @@ const LOADER_QUEUE_LENGTH: usize = 1;
 
 /// Creates the directory, or converts it from format 1 if necessary, and checks the engine's files. Returns
 /// the text of the catalog.
-pub fn prepare(
+pub(crate) fn prepare(
     directory: &Path,
     options: &StorageOptions,
     may_lose: MayLoseRows<'_>,
@@ -92,7 +92,7 @@ pub fn prepare(
     Ok(text)
 }
 
-pub fn open(
+pub(crate) fn open(
     directory: &Path,
     options: &StorageOptions,
     incarnations: Arc<Incarnations>,

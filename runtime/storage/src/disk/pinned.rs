@@ -31,11 +31,11 @@ use crate::engine::{KeyRanges, Verifier, View, Visit};
 /// The files of all snapshots. The files of a dropped snapshot stay here until the next [`Pins::trim`],
 /// because deleting them takes too long for a thread that serves requests.
 #[derive(Default)]
-pub struct Pins(Mutex<Vec<Arc<PinnedFiles>>>);
+pub(crate) struct Pins(Mutex<Vec<Arc<PinnedFiles>>>);
 
 impl Pins {
     /// Implements [`crate::engine::Engine::view_of`]. It reads no file.
-    pub fn view(&self, rows: &Keyspace, ranges: KeyRanges) -> Box<dyn View> {
+    pub(crate) fn view(&self, rows: &Keyspace, ranges: KeyRanges) -> Box<dyn View> {
         let version = rows.tree.current_version();
         let pin = |run: &[Table]| {
             let tables = ranges.iter().flat_map(|range| overlapping(run, &range.start, &range.end));
@@ -54,13 +54,13 @@ impl Pins {
         Box::new(Snapshot(files))
     }
 
-    pub fn is_any_open(&self) -> bool {
+    pub(crate) fn is_any_open(&self) -> bool {
         self.0.lock().iter().any(|files| Arc::strong_count(files) > 1)
     }
 
     /// Releases the files that no open snapshot can read. Returns the size of the obsolete files that are
     /// still pinned. Blocks while files are deleted.
-    pub fn trim(&self, rows: &Keyspace) -> u64 {
+    pub(crate) fn trim(&self, rows: &Keyspace) -> u64 {
         let (closed, open) = {
             let mut all = self.0.lock();
             let closed: Vec<_> = all.extract_if(.., |files| Arc::strong_count(files) == 1).collect();

@@ -22,13 +22,13 @@ use super::levels::Shape;
 use crate::StorageError;
 
 /// The engine's subdirectories of a keyspace, for tables and for blob files (separated values).
-pub const TABLES_DIRECTORY: &str = "tables";
-pub const VALUES_DIRECTORY: &str = "blobs";
+pub(crate) const TABLES_DIRECTORY: &str = "tables";
+pub(crate) const VALUES_DIRECTORY: &str = "blobs";
 /// A change waits this long for the readers of the previous list, so that none of them must delete its files.
 const READERS_WAIT: Duration = Duration::from_millis(100);
 const READERS_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-pub struct Tree {
+pub(crate) struct Tree {
     current: RwLock<Arc<TableList>>,
     /// Keeps the directory locked until the files above are released.
     pub rows: Keyspace,
@@ -40,7 +40,7 @@ pub struct Tree {
 }
 
 /// The tables of one version of the manifest.
-pub struct TableList {
+pub(crate) struct TableList {
     /// The sorted runs, newest first.
     pub runs: Vec<Vec<Table>>,
     pub shape: Shape,
@@ -74,13 +74,13 @@ fn tables_from<'r>(run: &'r [Table], from: &[u8]) -> &'r [Table] {
 }
 
 /// Returns the tables of a sorted run that may have keys in `from..to`.
-pub fn overlapping<'r>(run: &'r [Table], from: &[u8], to: &[u8]) -> &'r [Table] {
+pub(crate) fn overlapping<'r>(run: &'r [Table], from: &[u8], to: &[u8]) -> &'r [Table] {
     let rest = tables_from(run, from);
     &rest[..rest.partition_point(|table| table.metadata.key_range.min()[..] < *to)]
 }
 
 impl Tree {
-    pub fn new(rows: Keyspace) -> Tree {
+    pub(crate) fn new(rows: Keyspace) -> Tree {
         Tree {
             current: RwLock::new(TableList::of(&rows)),
             rows,
@@ -90,16 +90,16 @@ impl Tree {
         }
     }
 
-    pub fn tables(&self) -> Arc<TableList> {
+    pub(crate) fn tables(&self) -> Arc<TableList> {
         self.current.read().clone()
     }
 
-    pub fn shape(&self) -> Shape {
+    pub(crate) fn shape(&self) -> Shape {
         self.current.read().shape
     }
 
     /// Runs an operation that changes the manifest. Every such operation must go through here.
-    pub fn change<T>(&self, operation: impl FnOnce(&Keyspace) -> T) -> T {
+    pub(crate) fn change<T>(&self, operation: impl FnOnce(&Keyspace) -> T) -> T {
         self.changes.fetch_add(1, Ordering::Relaxed);
         let result = operation(&self.rows);
         self.changes.fetch_sub(1, Ordering::Relaxed);
@@ -114,7 +114,7 @@ impl Tree {
     }
 
     /// Returns whether a read may wait for the engine's lock, which a separated value needs.
-    pub fn may_block(&self) -> bool {
+    pub(crate) fn may_block(&self) -> bool {
         self.is_changing() && self.current.read().has_blob_files
     }
 
@@ -122,7 +122,7 @@ impl Tree {
         self.changes.load(Ordering::Relaxed) > 0
     }
 
-    pub fn get(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
+    pub(crate) fn get(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
         let value = self.get_unchecked(key)?;
         value.iter().try_for_each(|value| self.check_length(key, value))?;
         Ok(value)
@@ -130,7 +130,7 @@ impl Tree {
 
     /// Compares the length of a separated value with its pointer. No checksum covers the length in the blob
     /// file, and the engine would append garbage to the value if that has grown.
-    pub fn check_length(&self, key: &[u8], value: &[u8]) -> fjall::Result<()> {
+    pub(crate) fn check_length(&self, key: &[u8], value: &[u8]) -> fjall::Result<()> {
         if value.len() < crate::space::blob_files::SEPARATE_FROM_BYTES as usize {
             return Ok(());
         }
@@ -162,7 +162,7 @@ impl Tree {
     }
 
     /// Returns the size of all table and blob files, including the obsolete and the unfinished ones.
-    pub fn files_bytes(&self) -> Result<u64, StorageError> {
+    pub(crate) fn files_bytes(&self) -> Result<u64, StorageError> {
         let (version, mut sizes) = (self.rows.tree.current_version(), self.blob_sizes.lock());
         sizes.retain(|id, _| version.blob_files.contains_key(*id));
         let mut bytes = 0;
@@ -184,7 +184,7 @@ impl Tree {
         Ok(bytes)
     }
 
-    pub fn free_bytes(&self) -> Result<u64, StorageError> {
+    pub(crate) fn free_bytes(&self) -> Result<u64, StorageError> {
         let disk = nix::sys::statvfs::statvfs(self.rows.path())
             .map_err(|errno| StorageError::io("inspect the disk of", self.rows.path())(errno.into()))?;
         Ok(disk.blocks_available() as u64 * disk.fragment_size() as u64)

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SLOWED_GENERATION_MIN_BYTES: u64 = 128 << 20;
 
 #[derive(Default)]
-pub struct Budget {
+pub(crate) struct Budget {
     generation_bytes_max: u64,
     replay_bytes_max: u64,
     growing_bytes: AtomicI64,
@@ -55,11 +55,11 @@ pub struct Usage {
 }
 
 impl Budget {
-    pub fn new(generation_bytes_max: u64, replay_bytes_max: u64) -> Budget {
+    pub(crate) fn new(generation_bytes_max: u64, replay_bytes_max: u64) -> Budget {
         Budget { generation_bytes_max, replay_bytes_max, ..Budget::default() }
     }
 
-    pub fn grow(&self, growth: Growth) {
+    pub(crate) fn grow(&self, growth: Growth) {
         self.growing_bytes.fetch_add(growth.memory_bytes, Ordering::Relaxed);
         if growth.large_value_bytes != 0 {
             self.large_value_bytes.fetch_add(growth.large_value_bytes, Ordering::Relaxed);
@@ -72,18 +72,18 @@ impl Budget {
 
     /// Subtracts rows that have left the growing generation, for example because their tablet was dropped or
     /// replaced.
-    pub fn shrink(&self, bytes: u64) {
+    pub(crate) fn shrink(&self, bytes: u64) {
         self.growing_bytes.fetch_sub(bytes as i64, Ordering::Relaxed);
     }
 
     /// Requests an ingestion now, even if the generation is not full.
-    pub fn hurry(&self) {
+    pub(crate) fn hurry(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
         self.full.notify_one();
     }
 
     /// Records that a generation of `bytes` was frozen and a new one starts.
-    pub fn frozen(&self, bytes: u64) {
+    pub(crate) fn frozen(&self, bytes: u64) {
         self.shrink(bytes);
         self.frozen_bytes.store(bytes, Ordering::Relaxed);
         self.large_value_bytes.store(0, Ordering::Relaxed);
@@ -92,20 +92,20 @@ impl Budget {
     }
 
     /// Resets the counters after a freeze found no rows. Any remaining count belongs to dropped tablets.
-    pub fn reset_counts(&self) {
+    pub(crate) fn reset_counts(&self) {
         self.growing_bytes.store(0, Ordering::Relaxed);
         self.large_value_bytes.store(0, Ordering::Relaxed);
         self.replay_bytes.store(0, Ordering::Relaxed);
         self.space_freed.notify_waiters();
     }
 
-    pub fn release_frozen(&self) {
+    pub(crate) fn release_frozen(&self) {
         self.frozen_bytes.store(0, Ordering::Relaxed);
         self.space_freed.notify_waiters();
     }
 
     /// Wakes all waiters and turns backpressure off permanently.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
         self.space_freed.notify_waiters();
     }
@@ -124,13 +124,13 @@ impl Budget {
 
     /// Returns the pressure on writers, which rises while they fill the last quarter of a generation before
     /// the previous one is ingested.
-    pub fn pressure(&self) -> f64 {
+    pub(crate) fn pressure(&self) -> f64 {
         let is_slow = self.frozen_bytes.load(Ordering::Relaxed) >= SLOWED_GENERATION_MIN_BYTES;
         if is_slow { pressure_between(self.fullness_percent(), 75, 100) } else { 0.0 }
     }
 
     /// Returns whether writers may be made to wait. They may not while the server starts or stops.
-    pub fn is_enforced(&self) -> bool {
+    pub(crate) fn is_enforced(&self) -> bool {
         self.is_attended.load(Ordering::Relaxed) && !self.is_closing.load(Ordering::Relaxed)
     }
 
@@ -140,7 +140,7 @@ impl Budget {
     }
 
     /// Waits until the generation is full or an ingestion is requested. The caller must then ingest it.
-    pub async fn wait_until_full(&self) {
+    pub(crate) async fn wait_until_full(&self) {
         self.is_attended.store(true, Ordering::Relaxed);
         while self.fullness() < 1 && !self.is_urgent.swap(false, Ordering::Relaxed) {
             self.full.notified().await;
@@ -148,7 +148,7 @@ impl Budget {
     }
 
     /// Waits until more entries may be applied.
-    pub async fn wait_for_room(&self) {
+    pub(crate) async fn wait_for_room(&self) {
         #[cfg(feature = "simulation")]
         dkc_platform::simulation::disk::wait_for_room().await;
         if self.has_room() {
@@ -164,7 +164,7 @@ impl Budget {
         self.waited_ms.fetch_add(started.elapsed().as_millis() as u64, Ordering::Relaxed);
     }
 
-    pub fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         Usage {
             growing_bytes: self.growing_bytes.load(Ordering::Relaxed).max(0) as u64,
             frozen_bytes: self.frozen_bytes.load(Ordering::Relaxed),

@@ -17,7 +17,7 @@ use super::clock::{CacheKey, ClockTable};
 use super::hashed_row::HashedRow;
 
 /// Larger rows are not cached. The pages and heads of collections are well below this limit.
-pub const ROW_BYTES_MAX: usize = 16 << 10;
+pub(crate) const ROW_BYTES_MAX: usize = 16 << 10;
 /// There is a shard for this much of the cache's own memory, so that resizing a table never takes long.
 const SHARD_BYTES: u64 = 1 << 20;
 const SHARDS_MAX: u64 = 1024;
@@ -33,7 +33,7 @@ pub(crate) struct NodeCache {
 }
 
 impl NodeCache {
-    pub fn new(own_bytes: u64) -> Arc<NodeCache> {
+    pub(crate) fn new(own_bytes: u64) -> Arc<NodeCache> {
         let shards = (own_bytes / SHARD_BYTES).clamp(1, SHARDS_MAX);
         let shard_bytes = (own_bytes / shards) as usize;
         Arc::new(NodeCache {
@@ -45,7 +45,7 @@ impl NodeCache {
     }
 
     /// Sets the memory that the cache may use besides its own, and evicts the rows that no longer fit.
-    pub fn set_borrowed(&self, bytes: u64) {
+    pub(crate) fn set_borrowed(&self, bytes: u64) {
         let bytes_max = (self.own_bytes + bytes - bytes % RESIZE_STEP_BYTES) as usize / self.shards.len();
         if self.shard_bytes_max.swap(bytes_max, Ordering::Relaxed) > bytes_max {
             self.shards.iter().for_each(|shard| shard.lock().shrink_to(bytes_max));
@@ -53,7 +53,7 @@ impl NodeCache {
     }
 
     #[cfg(test)]
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().memory_bytes()).sum()
     }
 
@@ -70,7 +70,7 @@ pub(crate) struct RowCache {
 }
 
 impl RowCache {
-    pub fn new(node: Arc<NodeCache>) -> RowCache {
+    pub(crate) fn new(node: Arc<NodeCache>) -> RowCache {
         RowCache { number: node.new_number(), node }
     }
 
@@ -82,18 +82,18 @@ impl RowCache {
     }
 
     /// Returns the cached value. `Some(None)` means that the row is known not to exist.
-    pub fn get(&self, row: HashedRow<'_>) -> Option<Option<Bytes>> {
+    pub(crate) fn get(&self, row: HashedRow<'_>) -> Option<Option<Bytes>> {
         self.visit(row, |found| Some(found?.map(Bytes::copy_from_slice)))
     }
 
     /// Like [`Self::get`], but lends the value while its shard is locked.
-    pub fn visit<T>(&self, row: HashedRow<'_>, visit: impl FnOnce(Option<Option<&[u8]>>) -> T) -> T {
+    pub(crate) fn visit<T>(&self, row: HashedRow<'_>, visit: impl FnOnce(Option<Option<&[u8]>>) -> T) -> T {
         let (mut shard, key) = self.shard_and_key(row);
         visit(shard.get(key))
     }
 
     /// Caches a copy of the newest value of a row.
-    pub fn keep(&self, row: HashedRow<'_>, value: Option<&[u8]>) {
+    pub(crate) fn keep(&self, row: HashedRow<'_>, value: Option<&[u8]>) {
         if row.bytes.len() + value.map_or(0, <[u8]>::len) <= ROW_BYTES_MAX {
             let (mut shard, key) = self.shard_and_key(row);
             shard.insert(key, value, self.node.shard_bytes_max.load(Ordering::Relaxed));
@@ -101,13 +101,13 @@ impl RowCache {
     }
 
     /// Removes a row that enters the memtable. Returns whether the row was known not to exist.
-    pub fn invalidate(&self, row: HashedRow<'_>) -> bool {
+    pub(crate) fn invalidate(&self, row: HashedRow<'_>) -> bool {
         let (mut shard, key) = self.shard_and_key(row);
         !Mutant::CachedRowOutlivesCommit.is_active() && shard.remove(key) == Some(false)
     }
 
     /// Call this when the group's state is replaced. The old rows become unreachable and are evicted later.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.number = self.node.new_number();
     }
 }

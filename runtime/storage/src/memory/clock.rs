@@ -32,7 +32,7 @@ const MOVED_SEGMENTS_MAX: usize = 8;
 
 /// Identifies a cached row.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct CacheKey<'r> {
+pub(crate) struct CacheKey<'r> {
     pub hash: u32,
     /// The number of the group's `RowCache`.
     pub owner: u64,
@@ -123,7 +123,7 @@ impl Segments {
     }
 }
 
-pub struct ClockTable {
+pub(crate) struct ClockTable {
     index: HashTable<IndexEntry>,
     segments: Segments,
     /// The size of the records that are not dead.
@@ -132,7 +132,7 @@ pub struct ClockTable {
 
 impl ClockTable {
     /// Creates a shard whose capacity is at least `bytes_min`.
-    pub fn new(bytes_min: usize) -> ClockTable {
+    pub(crate) fn new(bytes_min: usize) -> ClockTable {
         let segments = Segments {
             segment_bytes: SEGMENT_MAX_BYTES.min(bytes_min / SEGMENTS_MIN),
             ..Segments::default()
@@ -141,14 +141,14 @@ impl ClockTable {
     }
 
     /// Returns the cached value. `Some(None)` means that the row is known not to exist.
-    pub fn get(&mut self, key: CacheKey<'_>) -> Option<Option<&[u8]>> {
+    pub(crate) fn get(&mut self, key: CacheKey<'_>) -> Option<Option<&[u8]>> {
         let entry = self.index.find_mut(widen_hash(key.hash), |entry| self.segments.has_key(entry, key))?;
         entry.credits = CREDITS_MAX.min(entry.credits + 1);
         Some(self.segments.record(entry).value)
     }
 
     /// Stores a row, which must be smaller than 64 KiB, and evicts others to stay within `bytes_max`.
-    pub fn insert(&mut self, key: CacheKey<'_>, value: Option<&[u8]>, bytes_max: usize) {
+    pub(crate) fn insert(&mut self, key: CacheKey<'_>, value: Option<&[u8]>, bytes_max: usize) {
         let record = Record { key, value };
         assert!(record.size_bytes() < SEGMENT_MAX_BYTES, "the row is too large for the cache");
         self.remove(key);
@@ -166,7 +166,7 @@ impl ClockTable {
     }
 
     /// Removes a row. If it was cached, returns whether it exists.
-    pub fn remove(&mut self, key: CacheKey<'_>) -> Option<bool> {
+    pub(crate) fn remove(&mut self, key: CacheKey<'_>) -> Option<bool> {
         let found = self.index.find_entry(widen_hash(key.hash), |entry| self.segments.has_key(entry, key));
         let record = self.segments.record(&found.ok()?.remove().0);
         self.live_bytes -= record.size_bytes();
@@ -174,7 +174,7 @@ impl ClockTable {
     }
 
     /// Evicts rows until they and their index take at most `bytes_max`.
-    pub fn shrink_to(&mut self, bytes_max: usize) {
+    pub(crate) fn shrink_to(&mut self, bytes_max: usize) {
         let mut freed = 0;
         while self.memory_bytes() > bytes_max && !self.segments.queue.is_empty() {
             self.free_oldest_segment(|credits| credits.checked_sub(1).filter(|_| freed < MOVED_SEGMENTS_MAX));
@@ -204,12 +204,12 @@ impl ClockTable {
         }
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.segments.allocated_bytes + self.index.allocation_size()
     }
 
     #[cfg(test)]
-    pub fn live_bytes(&self) -> usize {
+    pub(crate) fn live_bytes(&self) -> usize {
         self.live_bytes
     }
 }

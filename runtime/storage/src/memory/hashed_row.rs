@@ -14,18 +14,18 @@ static HASHER: LazyLock<Hasher> = LazyLock::new(Hasher::default);
 
 /// The key of a row with its hash.
 #[derive(Clone, Copy)]
-pub struct HashedRow<'r> {
+pub(crate) struct HashedRow<'r> {
     pub hash: u64,
     pub bytes: &'r [u8],
 }
 
 impl HashedRow<'_> {
-    pub fn new(bytes: &[u8]) -> HashedRow<'_> {
+    pub(crate) fn new(bytes: &[u8]) -> HashedRow<'_> {
         HashedRow { hash: HASHER.hash_one(bytes), bytes }
     }
 }
 
 /// Repeats a stored 32-bit hash, because a hash table uses both the lowest and the highest bits.
-pub fn widen_hash(hash: u32) -> u64 {
+pub(crate) fn widen_hash(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }

@@ -22,11 +22,11 @@ use super::hashed_row::{HashedRow, widen_hash};
 use super::sorted_run::{RunRows, SortedRuns};
 
 /// The number of rows that [`Layer::touch`] loads. A processor overlaps about this many cache misses.
-pub const ROWS_PER_TOUCH: usize = 32;
+pub(crate) const ROWS_PER_TOUCH: usize = 32;
 
 /// Rows with their values. A value of `None` is a tombstone.
 #[derive(Debug, Default)]
-pub struct Layer {
+pub(crate) struct Layer {
     entries: Vec<Entry>,
     /// The indexes of the entries whose rows have left the layer.
     unused: Vec<u32>,
@@ -47,7 +47,7 @@ struct Entry {
 
 /// The effect of a write on a layer.
 #[derive(Debug)]
-pub enum WriteEffect {
+pub(crate) enum WriteEffect {
     Added,
     /// Holds the previous value.
     Replaced(Option<Bytes>),
@@ -56,7 +56,7 @@ pub enum WriteEffect {
 }
 
 /// An iterator over a range of a layer's rows, in order.
-pub struct LayerRows<'l> {
+pub(crate) struct LayerRows<'l> {
     indexes: Peekable<btree_map::Range<'l, Row, u32>>,
     runs: RunRows<'l>,
     entries: &'l [Entry],
@@ -80,14 +80,14 @@ impl<'l> Iterator for LayerRows<'l> {
 }
 
 impl Layer {
-    pub fn get(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
+    pub(crate) fn get(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
         self.index_of(row)
             .map(|index| &self.entries[index as usize].value)
             .or_else(|| self.runs.get(row.bytes))
     }
 
     /// Returns whether the layer has nothing in the range of these rows.
-    pub fn can_add_run(&self, rows: &Changes) -> bool {
+    pub(crate) fn can_add_run(&self, rows: &Changes) -> bool {
         rows.first_key_value().zip(rows.last_key_value()).is_some_and(|((first, _), (last, _))| {
             !self.runs.overlaps(first, last)
                 && self.rows_from(Bound::Included(&first[..])).next().is_none_or(|(row, _)| row > &last[..])
@@ -95,7 +95,7 @@ impl Layer {
     }
 
     /// Adds rows that [`Layer::can_add_run`] has accepted.
-    pub fn add_run(&mut self, rows: Changes) {
+    pub(crate) fn add_run(&mut self, rows: Changes) {
         self.runs.add(rows);
     }
 
@@ -108,7 +108,7 @@ impl Layer {
 
     /// Loads the rows with the first `ROWS_PER_TOUCH` hashes into the processor's cache. A single lookup
     /// waits for memory five times in turn. Each of these loops has independent loads, which overlap.
-    pub fn touch(&self, hashes: impl Iterator<Item = u64>, with_values: bool) {
+    pub(crate) fn touch(&self, hashes: impl Iterator<Item = u64>, with_values: bool) {
         let mut buckets = [None; ROWS_PER_TOUCH];
         for (bucket, hash) in buckets.iter_mut().zip(hashes) {
             *bucket = self.by_hash.iter_hash(widen_hash(hash as u32)).next();
@@ -134,7 +134,7 @@ impl Layer {
 
     /// Writes a row, or removes it with `None`. If the layer does not have the row, it calls `is_new`, which
     /// may return true only if the row is absent from the runs, the older layers and the engine together.
-    pub fn write(
+    pub(crate) fn write(
         &mut self,
         row: HashedRow<'_>,
         value: Option<Bytes>,
@@ -177,7 +177,7 @@ impl Layer {
         self.by_hash.insert_unique(widen_hash(hash), (hash, index), |(hash, _)| widen_hash(*hash));
     }
 
-    pub fn rows_from(&self, from: Bound<&[u8]>) -> LayerRows<'_> {
+    pub(crate) fn rows_from(&self, from: Bound<&[u8]>) -> LayerRows<'_> {
         let (runs, sought) = (self.runs.rows_from(from), from.map(LookupKey::new));
         let from = sought.as_ref().map(|sought| sought as &dyn RowOrder);
         LayerRows {
@@ -188,18 +188,18 @@ impl Layer {
     }
 
     /// Returns the live rows that were written more than once in this layer.
-    pub fn rewritten_rows(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn rewritten_rows(&self) -> impl Iterator<Item = &[u8]> {
         self.entries
             .iter()
             .filter(|entry| entry.is_rewritten && entry.value.is_some())
             .map(|entry| &*entry.row)
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.in_order.len() + self.runs.row_count()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }

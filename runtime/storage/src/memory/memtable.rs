@@ -44,13 +44,13 @@ const MERGED_ROWS_MAX: usize = 4096;
 
 /// The effects of splits that take place when their generation is ingested.
 #[derive(Default)]
-pub struct PendingSplits {
+pub(crate) struct PendingSplits {
     pub narrowed_to: Option<RangeInclusive<SlotId>>,
     pub new_tablets: Vec<Arc<PendingTablet>>,
 }
 
 /// The immutable, frozen generation of one group.
-pub struct FrozenMemtable {
+pub(crate) struct FrozenMemtable {
     pub group: GroupId,
     pub location: RowLocation,
     pub position: Position,
@@ -63,19 +63,19 @@ pub struct FrozenMemtable {
 
 impl FrozenMemtable {
     /// Returns the rows from `from` on, in order.
-    pub fn rows_after(&self, from: Bound<&[u8]>) -> MergedRows<'_> {
+    pub(crate) fn rows_after(&self, from: Bound<&[u8]>) -> MergedRows<'_> {
         MergedRows::new(&self.layers, from)
     }
 
     /// Returns the rows that were written repeatedly, and so are likely to be read again soon.
-    pub fn rewritten_rows(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn rewritten_rows(&self) -> impl Iterator<Item = &[u8]> {
         self.layers.iter().flat_map(|layer| layer.rewritten_rows())
     }
 }
 
 /// All rows of one group that are not ingested yet.
 #[derive(Default)]
-pub struct Memtables {
+pub(crate) struct Memtables {
     growing: Layer,
     /// Older parts of the growing generation that snapshots read, the newest first.
     sealed: Vec<Arc<Layer>>,
@@ -85,7 +85,7 @@ pub struct Memtables {
 
 /// The amount that a commit charges to the memory budget.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Growth {
+pub(crate) struct Growth {
     /// The change in memory use. Overwriting a row only adds the difference in size.
     pub memory_bytes: i64,
     /// The part of `memory_bytes` that belongs to values above `SMALL_VALUE_MAX_BYTES`.
@@ -97,7 +97,12 @@ pub struct Growth {
 impl Memtables {
     /// Stores the changes and keeps the cache consistent with them. `entry_bytes` is the size of the log
     /// entry that caused them, if it is known.
-    pub fn commit(&mut self, changes: Changes, entry_bytes: Option<usize>, cache: &RowCache) -> Growth {
+    pub(crate) fn commit(
+        &mut self,
+        changes: Changes,
+        entry_bytes: Option<usize>,
+        cache: &RowCache,
+    ) -> Growth {
         let mut growth = Growth { replay_bytes: entry_bytes.unwrap_or(0) as u64, ..Growth::default() };
         let divisor = if entry_bytes.is_some() { VALUE_REPLAY_DIVISOR } else { 1 };
         let hashes = Vec::from_iter(changes.keys().map(|row| HashedRow::new(row).hash));
@@ -131,7 +136,7 @@ impl Memtables {
     }
 
     /// Like [`Self::commit`], for the data rows of a table. They stay one sorted run if their range is free.
-    pub fn load(&mut self, rows: Changes, cache: &RowCache) -> Growth {
+    pub(crate) fn load(&mut self, rows: Changes, cache: &RowCache) -> Growth {
         if !self.growing.can_add_run(&rows) {
             return self.commit(rows, Some(0), cache);
         }
@@ -148,37 +153,37 @@ impl Memtables {
 
     /// Looks up a row. Returns `Some(None)` if it was removed, and `None` if the caller must ask the row
     /// cache or the engine.
-    pub fn get(&self, row: HashedRow<'_>) -> Option<Option<Bytes>> {
+    pub(crate) fn get(&self, row: HashedRow<'_>) -> Option<Option<Bytes>> {
         self.find(row).cloned()
     }
 
     /// Like [`Self::get`], but borrows the value.
-    pub fn find(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
+    pub(crate) fn find(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         self.growing.get(row).or_else(|| older.into_iter().find_map(|layer| layer.get(row)))
     }
 
     /// See [`Layer::touch`].
-    pub fn touch(&self, hashes: impl Iterator<Item = u64>) {
+    pub(crate) fn touch(&self, hashes: impl Iterator<Item = u64>) {
         self.growing.touch(hashes, true);
     }
 
     /// Returns the value of a row in the frozen generation, unless the row was written again since.
-    pub fn get_if_frozen(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
+    pub(crate) fn get_if_frozen(&self, row: HashedRow<'_>) -> Option<&Option<Bytes>> {
         let mut newer = std::iter::once(&self.growing).chain(self.sealed.iter().map(Arc::as_ref));
         let frozen = self.frozen.as_ref().filter(|_| newer.all(|layer| layer.get(row).is_none()))?;
         frozen.layers.iter().find_map(|layer| layer.get(row))
     }
 
     /// Returns the rows and tombstones of all layers from `from` on, in order.
-    pub fn rows_from(&self, from: &[u8]) -> MergedRows<'_> {
+    pub(crate) fn rows_from(&self, from: &[u8]) -> MergedRows<'_> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         let layers = std::iter::once(&self.growing).chain(older.map(Arc::as_ref));
         MergedRows::from_layers(layers, Bound::Included(from))
     }
 
     /// Returns the current rows as immutable layers, the newest first.
-    pub fn snapshot(&mut self) -> Vec<Arc<Layer>> {
+    pub(crate) fn snapshot(&mut self) -> Vec<Arc<Layer>> {
         self.seal();
         let frozen = self.frozen.iter().flat_map(|frozen| &frozen.layers);
         self.sealed.iter().chain(frozen).cloned().collect()
@@ -200,13 +205,13 @@ impl Memtables {
     }
 
     /// Returns whether large layers slow down reads so much that the generation should be ingested now.
-    pub fn has_many_layers(&self) -> bool {
+    pub(crate) fn has_many_layers(&self) -> bool {
         self.sealed.len() > 2 * SEALED_MAX
     }
 
     /// Freezes the growing generation and starts a new one. The previous frozen generation must have been
     /// dropped with [`Memtables::thaw`].
-    pub fn freeze(
+    pub(crate) fn freeze(
         &mut self,
         group: GroupId,
         location: RowLocation,
@@ -230,14 +235,14 @@ impl Memtables {
     }
 
     /// Drops a frozen generation after it was ingested.
-    pub fn thaw(&mut self, frozen: &Arc<FrozenMemtable>) {
+    pub(crate) fn thaw(&mut self, frozen: &Arc<FrozenMemtable>) {
         if self.frozen.as_ref().is_some_and(|held| Arc::ptr_eq(held, frozen)) {
             self.frozen = None;
         }
     }
 
     /// Returns the memory use of the growing generation.
-    pub fn growing_bytes(&self) -> u64 {
+    pub(crate) fn growing_bytes(&self) -> u64 {
         self.growing_bytes
     }
 }
@@ -252,13 +257,13 @@ fn size_if_large(value_bytes: usize) -> i64 {
 
 /// An iterator that merges layers. It yields rows in order, each with its value from the newest layer that
 /// has it.
-pub struct MergedRows<'l> {
+pub(crate) struct MergedRows<'l> {
     layers: Vec<Peekable<LayerRows<'l>>>,
 }
 
 impl<'l> MergedRows<'l> {
     /// Merges `layers`, which must be ordered newest first.
-    pub fn new(layers: &'l [Arc<Layer>], from: Bound<&[u8]>) -> MergedRows<'l> {
+    pub(crate) fn new(layers: &'l [Arc<Layer>], from: Bound<&[u8]>) -> MergedRows<'l> {
         MergedRows::from_layers(layers.iter().map(Arc::as_ref), from)
     }
 

@@ -8,7 +8,7 @@ use dkc_tablet::Changes;
 type RunEntry = (Range<usize>, Option<Bytes>);
 
 /// The memory of a row apart from its bytes.
-pub const RUN_ROW_OVERHEAD_BYTES: usize = size_of::<RunEntry>();
+pub(crate) const RUN_ROW_OVERHEAD_BYTES: usize = size_of::<RunEntry>();
 
 /// One or more rows in ascending order. A value of `None` is a tombstone.
 #[derive(Debug)]
@@ -26,10 +26,10 @@ impl SortedRun {
 
 /// Runs that ascend and do not overlap.
 #[derive(Debug, Default)]
-pub struct SortedRuns(Vec<SortedRun>);
+pub(crate) struct SortedRuns(Vec<SortedRun>);
 
 /// An iterator over the rows of runs, in order.
-pub struct RunRows<'r> {
+pub(crate) struct RunRows<'r> {
     runs: &'r [SortedRun],
     /// The position of the next row in the first run.
     at: usize,
@@ -37,7 +37,7 @@ pub struct RunRows<'r> {
 
 impl<'r> RunRows<'r> {
     #[inline]
-    pub fn peek(&self) -> Option<(&'r [u8], &'r Option<Bytes>)> {
+    pub(crate) fn peek(&self) -> Option<(&'r [u8], &'r Option<Bytes>)> {
         let run = self.runs.first()?;
         let entry = &run.entries[self.at];
         Some((run.key(entry), &entry.1))
@@ -59,13 +59,13 @@ impl<'r> Iterator for RunRows<'r> {
 
 impl SortedRuns {
     /// Returns whether a run reaches into the range from `first` to `last`.
-    pub fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
+    pub(crate) fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
         let later = self.rows_from(Bound::Included(first));
         later.at > 0 || later.peek().is_some_and(|(row, _)| row <= last)
     }
 
     /// Adds rows whose range overlaps no run.
-    pub fn add(&mut self, rows: Changes) {
+    pub(crate) fn add(&mut self, rows: Changes) {
         let Some((first, _)) = rows.first_key_value() else { return };
         let place = self.0.len() - self.rows_from(Bound::Included(&first[..])).runs.len();
         let mut keys = Vec::with_capacity(rows.keys().map(Vec::len).sum());
@@ -78,13 +78,13 @@ impl SortedRuns {
     }
 
     #[inline]
-    pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
+    pub(crate) fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
         self.0.first()?;
         let (found, value) = self.rows_from(Bound::Included(row)).peek()?;
         (found == row).then_some(value)
     }
 
-    pub fn rows_from(&self, from: Bound<&[u8]>) -> RunRows<'_> {
+    pub(crate) fn rows_from(&self, from: Bound<&[u8]>) -> RunRows<'_> {
         let is_before = |run: &SortedRun, entry: &RunEntry| match from {
             Bound::Included(from) => run.key(entry) < from,
             Bound::Excluded(from) => run.key(entry) <= from,
@@ -96,7 +96,7 @@ impl SortedRuns {
         RunRows { runs, at }
     }
 
-    pub fn row_count(&self) -> usize {
+    pub(crate) fn row_count(&self) -> usize {
         self.0.iter().map(|run| run.entries.len()).sum()
     }
 }

@@ -22,9 +22,9 @@ use crate::{Shared, Storage, StorageError};
 ///
 /// With 5 million values of 1,000 bytes, separation halves both the bytes written and the processor time of a
 /// read. A scan takes 1.5 times as much processor time.
-pub const SEPARATE_FROM_BYTES: u32 = if cfg!(feature = "simulation") { 1 } else { 512 };
+pub(crate) const SEPARATE_FROM_BYTES: u32 = if cfg!(feature = "simulation") { 1 } else { 512 };
 /// The bytes of values that one step moves. This bounds how long a step delays the ingestion of new rows.
-pub fn step_bytes() -> u64 {
+pub(crate) fn step_bytes() -> u64 {
     if cfg!(feature = "simulation") { 1 << 10 } else { scaled(32 << 20) }
 }
 

@@ -21,7 +21,7 @@ const TOMBSTONES_MIN: u64 = 4096;
 const TOMBSTONES_DIVISOR: u64 = 3;
 
 #[derive(Debug, Default)]
-pub struct DeadEntries {
+pub(crate) struct DeadEntries {
     /// Dead entries that slowed scans have stepped over in the memtable since the last ingestion.
     wasted_in_memory: AtomicU64,
     /// Dead entries that slowed scans have stepped over in the engine since the last `Engine::merge`.
@@ -32,7 +32,7 @@ pub struct DeadEntries {
 
 /// The background work that a scan asks for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Cleanup {
+pub(crate) struct Cleanup {
     pub should_flush: bool,
     /// `is_merge_due` may have become true.
     pub should_check_merge: bool,
@@ -57,11 +57,11 @@ impl DeadEntries {
         }
     }
 
-    pub fn note_flush(&self) {
+    pub(crate) fn note_flush(&self) {
         self.wasted_in_memory.store(0, Ordering::Relaxed);
     }
 
-    pub fn is_merge_due(&self, counts: EntryCounts) -> bool {
+    pub(crate) fn is_merge_due(&self, counts: EntryCounts) -> bool {
         let left = self.tombstones_left.fetch_min(counts.tombstones, Ordering::Relaxed);
         let new_tombstones = counts.tombstones.saturating_sub(left);
         let merge_steps = (2 * counts.all).clamp(WASTED_STEPS_MIN, WASTED_STEPS_MAX);
@@ -71,7 +71,7 @@ impl DeadEntries {
 
     /// Records the result of `Engine::merge`. In a large store it compacts only some tables, so the remaining
     /// tombstones count towards the next compaction for as long as each one removes some of them.
-    pub fn note_merge(&self, before: EntryCounts, after: EntryCounts) {
+    pub(crate) fn note_merge(&self, before: EntryCounts, after: EntryCounts) {
         self.wasted_in_engine.store(0, Ordering::Relaxed);
         if after.tombstones >= before.tombstones {
             self.tombstones_left.store(after.tombstones, Ordering::Relaxed);

@@ -51,7 +51,7 @@ fn negligible_bytes() -> u64 {
 
 /// Returns whether tables of this total size are merged into one level in a single compaction, which takes
 /// about a second.
-pub fn is_merged_at_once(tables_bytes: u64) -> bool {
+pub(crate) fn is_merged_at_once(tables_bytes: u64) -> bool {
     tables_bytes <= scaled(128 << 20)
 }
 
@@ -77,7 +77,7 @@ enum Task {
 
 /// The progress of a reclaim run.
 #[derive(Debug, Default)]
-pub struct ReclaimRun {
+pub(crate) struct ReclaimRun {
     is_on: bool,
     /// The bytes of values moved since the tables were last compacted, or `None` if no move has run since.
     moved_bytes: Option<u64>,
@@ -129,18 +129,18 @@ impl ReclaimRun {
     }
 
     /// Resets the count of passes, because newly ingested rows may have left more to reclaim.
-    pub fn record_ingestion(&mut self) {
+    pub(crate) fn record_ingestion(&mut self) {
         self.rounds = 0;
     }
 
     /// Returns the key after which the next move starts.
-    pub fn after(&self) -> Option<&[u8]> {
+    pub(crate) fn after(&self) -> Option<&[u8]> {
         self.after.as_deref()
     }
 
     /// Records that a step has moved `bytes` of values up to the key `last`, or up to the end if that is
     /// `None`.
-    pub fn record_move(&mut self, bytes: u64, last: Option<Vec<u8>>) {
+    pub(crate) fn record_move(&mut self, bytes: u64, last: Option<Vec<u8>>) {
         self.rounds += u8::from(last.is_none());
         self.after = last;
         self.moved_bytes = Some(self.moved_bytes.unwrap_or(0) + bytes);

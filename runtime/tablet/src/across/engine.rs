@@ -75,13 +75,17 @@ pub(super) struct Engine<'e> {
 }
 
 impl<'e> Engine<'e> {
-    pub fn new(request: &'e Operations, drafts: &'e mut dyn Drafts, leader: &'e dyn Leader) -> Engine<'e> {
+    pub(crate) fn new(
+        request: &'e Operations,
+        drafts: &'e mut dyn Drafts,
+        leader: &'e dyn Leader,
+    ) -> Engine<'e> {
         let (namespace, script_slots) = (request.key.namespace.clone(), BTreeSet::new());
         Engine { request, drafts, leader, namespace, script_slots, calls: 0, call_bytes: 0 }
     }
 
     /// Runs the calls in one round. An answer that reports one of dkc's own limits aborts the request.
-    pub fn run(&mut self, calls: impl IntoIterator<Item = Call>) -> Result<Vec<Value>, ScriptAbort> {
+    pub(crate) fn run(&mut self, calls: impl IntoIterator<Item = Call>) -> Result<Vec<Value>, ScriptAbort> {
         let charged = calls.into_iter().map(|call| self.charge(&call.operation).map(|()| call));
         let calls: Vec<Call> = charged.collect::<Result<_, _>>()?;
         if calls.is_empty() {
@@ -93,28 +97,28 @@ impl<'e> Engine<'e> {
     }
 
     /// Runs the operations in one round, and ends the command with their first error.
-    pub fn run_all(&mut self, operations: impl IntoIterator<Item = Operation>) -> Answer<Vec<Value>> {
+    pub(crate) fn run_all(&mut self, operations: impl IntoIterator<Item = Operation>) -> Answer<Vec<Value>> {
         self.run(operations.into_iter().map(exact))?.into_iter().map(checked).collect()
     }
 
-    pub fn run_one(&mut self, operation: Operation) -> Answer {
+    pub(crate) fn run_one(&mut self, operation: Operation) -> Answer {
         Ok(self.run_all([operation])?.remove(0))
     }
 
     /// Runs writes that only a limit can refuse.
-    pub fn write(&mut self, writes: Vec<Operation>) -> Result<(), ScriptAbort> {
+    pub(crate) fn write(&mut self, writes: Vec<Operation>) -> Result<(), ScriptAbort> {
         writes.iter().try_for_each(|write| self.charge(write))?;
         self.drafts.must_run(&self.namespace, writes).map_err(|error| self.pass_on(error))
     }
 
-    pub fn in_namespace<T>(&mut self, namespace: &Namespace, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn in_namespace<T>(&mut self, namespace: &Namespace, work: impl FnOnce(&mut Self) -> T) -> T {
         let own = std::mem::replace(&mut self.namespace, namespace.clone());
         let result = work(self);
         self.namespace = own;
         result
     }
 
-    pub fn charge(&mut self, operation: &Operation) -> Result<(), ScriptAbort> {
+    pub(crate) fn charge(&mut self, operation: &Operation) -> Result<(), ScriptAbort> {
         self.calls += 1;
         self.call_bytes += operation.encoded_bytes();
         if self.calls <= CALLS_MAX && self.call_bytes <= OPERATIONS_MAX_BYTES {
@@ -127,7 +131,7 @@ impl<'e> Engine<'e> {
         )))
     }
 
-    pub fn check_limits(&self, answer: &Value) -> Result<(), ScriptAbort> {
+    pub(crate) fn check_limits(&self, answer: &Value) -> Result<(), ScriptAbort> {
         if reports_limit(answer) || matches!(answer, Value::Error(text) if text == TOO_LARGE) {
             return Err(ScriptAbort(abort_text(self.request, answer)));
         }
@@ -139,7 +143,7 @@ impl<'e> Engine<'e> {
         if error.0.is_empty() { error } else { self.abort(error.0) }
     }
 
-    pub fn abort(&self, error: impl std::fmt::Display) -> ScriptAbort {
+    pub(crate) fn abort(&self, error: impl std::fmt::Display) -> ScriptAbort {
         ScriptAbort(abort_text(self.request, &Value::error(error.to_string())))
     }
 }

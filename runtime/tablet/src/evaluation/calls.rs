@@ -17,7 +17,7 @@ use crate::{KEPT_VALUE_MAX_BYTES, Rows};
 const DELETED_TOGETHER_MAX: usize = 1024;
 
 /// Runs the operations of one command or transaction, and collects its effects.
-pub struct Calls<'c, 'a, R: Rows> {
+pub(crate) struct Calls<'c, 'a, R: Rows> {
     context: &'c mut ApplyContext<'a, R>,
     /// The command or transaction. Its key names the namespace and the slot.
     command: &'c Operations,
@@ -32,7 +32,7 @@ pub struct Calls<'c, 'a, R: Rows> {
 }
 
 impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
-    pub fn new(
+    pub(crate) fn new(
         context: &'c mut ApplyContext<'a, R>,
         command: &'c Operations,
         leader: &'c dyn Leader,
@@ -54,11 +54,11 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     /// Returns the operations that changed something, or the storage error that interrupted the evaluation.
-    pub fn written(self) -> Result<Vec<Operation>, R::Error> {
+    pub(crate) fn written(self) -> Result<Vec<Operation>, R::Error> {
         self.failure.map_or(Ok(self.written), Err)
     }
 
-    pub fn script(&mut self, script: &Script) -> Result<Value, ScriptAbort> {
+    pub(crate) fn script(&mut self, script: &Script) -> Result<Value, ScriptAbort> {
         let leader = self.leader;
         let ScriptResult { mut answer, may_write, needs_one_slot, calls } = run_script(self, leader, script)?;
         self.context.tablet.oversized_calls.note_script(&self.request().key.namespace, &script.keys, calls);
@@ -78,7 +78,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
                 .is_none_or(|room| room >= size_of::<Value>())
     }
 
-    pub fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
+    pub(crate) fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         self.usage.may_write |= operation.act.changes_data();
         // Idle times are measured with the batch's time, which only a log entry makes the replicated clock.
         self.usage.saw_expiry |= operation.act.is_write() && !operation.act.changes_data();
@@ -105,7 +105,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     /// Aborts a script whose answer exceeds the limit of other commands, unless it may have a double answer.
-    pub fn admit_double_answer(&mut self, bytes: usize) -> Result<(), ScriptAbort> {
+    pub(crate) fn admit_double_answer(&mut self, bytes: usize) -> Result<(), ScriptAbort> {
         if self.command.all.len() == 1
             && bytes <= crate::double_answer_max_bytes(self.context.tablet.value_max_bytes)
         {

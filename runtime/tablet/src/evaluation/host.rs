@@ -41,7 +41,7 @@ const OTHER_SLOT: &str = "CROSSSLOT the script uses a key outside the slots of i
     (dkc modify namespace NAME --one-slot).";
 
 /// Runs the operations of a script.
-pub trait Executor {
+pub(crate) trait Executor {
     /// Whether the operations may run in other tablets than the leader's.
     const SPANS_SLOTS: bool;
     /// Returns the command or transaction that contains the script.
@@ -64,7 +64,7 @@ pub trait Executor {
     fn require_space(&mut self) {}
 }
 
-pub struct ScriptResult {
+pub(crate) struct ScriptResult {
     /// The result of [`Script::answer`], with the trace if the caller wants one.
     pub answer: Value,
     /// False if the call or the script is declared as read-only.
@@ -75,7 +75,7 @@ pub struct ScriptResult {
     pub calls: u64,
 }
 
-pub fn run_script<E: Executor>(
+pub(crate) fn run_script<E: Executor>(
     executor: &mut E,
     leader: &dyn Leader,
     script: &Script,
@@ -120,7 +120,7 @@ pub fn run_script<E: Executor>(
 }
 
 /// Aborts a script that has added too much data.
-pub fn check_growth(bytes: u64) -> Result<(), ScriptAbort> {
+pub(crate) fn check_growth(bytes: u64) -> Result<(), ScriptAbort> {
     if bytes > GROWTH_MAX_BYTES {
         return Err(ScriptAbort::because(format_args!("adds more than {GROWTH_MAX_BYTES} bytes of data")));
     }

@@ -21,7 +21,7 @@ pub(super) const CHANGES_MAX_BYTES: usize = 1024 * 1024;
 
 /// The state after an evaluation.
 #[derive(Debug)]
-pub struct EvaluatedState {
+pub(crate) struct EvaluatedState {
     pub(super) batch: Batch,
     /// The copy on which the batch ran. Its sessions are incomplete.
     pub(super) tablet: Tablet,
@@ -32,7 +32,7 @@ pub struct EvaluatedState {
 
 /// The place where an evaluation leaves its state. A tablet abandons the place whenever it changes, so it
 /// never finds an evaluation of an earlier state.
-pub type EvaluationSlot = Arc<Mutex<Option<Box<EvaluatedState>>>>;
+pub(crate) type EvaluationSlot = Arc<Mutex<Option<Box<EvaluatedState>>>>;
 
 impl Tablet {
     /// Discards all evaluations, even running ones, and returns the finished one. Call it before any change.

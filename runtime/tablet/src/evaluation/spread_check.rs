@@ -18,7 +18,7 @@ enum State {
 }
 
 /// The check of one running script.
-pub struct SpreadCheck<'s> {
+pub(crate) struct SpreadCheck<'s> {
     state: State,
     declared: &'s [Bytes],
     /// The routing parts of the declared keys, once a script with many of them has made a call.
@@ -26,24 +26,24 @@ pub struct SpreadCheck<'s> {
 }
 
 impl<'s> SpreadCheck<'s> {
-    pub fn new(namespace: &Namespace, declared: &'s [Bytes]) -> SpreadCheck<'s> {
+    pub(crate) fn new(namespace: &Namespace, declared: &'s [Bytes]) -> SpreadCheck<'s> {
         let state = if namespace.tag_hash().is_some() { State::Passing } else { State::AlreadySpread };
         SpreadCheck { state, declared, sorted: Vec::new() }
     }
 
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.state == State::Failed
     }
 
     #[inline]
-    pub fn note(&mut self, operation: &Operation) {
+    pub(crate) fn note(&mut self, operation: &Operation) {
         if self.state == State::Passing && !self.allows(operation) {
             self.state = State::Failed;
         }
     }
 
     /// Notes a call of `PUBSUB`, which only a script without keys can make in a spread namespace.
-    pub fn note_channel_query(&mut self) {
+    pub(crate) fn note_channel_query(&mut self) {
         if self.state == State::Passing && !self.declared.is_empty() {
             self.state = State::Failed;
         }

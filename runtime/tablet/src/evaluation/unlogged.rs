@@ -27,7 +27,7 @@ use crate::{Item, Outcome, Rows};
 
 /// The facts about an evaluated write or batch that decide whether it needs a log entry.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct EvaluationFacts {
+pub(crate) struct EvaluationFacts {
     /// The part of `ApplyContext::change_count` that a command's effects account for.
     pub recorded_changes: u64,
     /// False if the write consists only of reads and of scripts that are declared as read-only.
@@ -41,14 +41,14 @@ pub struct EvaluationFacts {
 
 impl EvaluationFacts {
     /// Adds the facts about one item of a batch.
-    pub fn add(&mut self, other: EvaluationFacts, item: &Item, answer: &Value) {
+    pub(crate) fn add(&mut self, other: EvaluationFacts, item: &Item, answer: &Value) {
         self.may_write |= other.may_write;
         self.saw_expiry |= other.saw_expiry;
         self.is_retry_or_large |= item.is_retry || is_large(answer);
     }
 
     /// Whether the batch needs a log entry although it has changed nothing.
-    pub fn needs_entry(self) -> bool {
+    pub(crate) fn needs_entry(self) -> bool {
         self.saw_expiry || (self.may_write && self.is_retry_or_large)
     }
 }
@@ -69,12 +69,12 @@ fn is_anything_due<R: Rows>(context: &ApplyContext<'_, R>) -> bool {
 }
 
 /// Whether the check of a transaction's watched keys may find one of them expired.
-pub fn watches_may_expire<R: Rows>(context: &ApplyContext<'_, R>, operations: &Operations) -> bool {
+pub(crate) fn watches_may_expire<R: Rows>(context: &ApplyContext<'_, R>, operations: &Operations) -> bool {
     operations.watched.as_ref().is_some_and(|keys| !keys.is_empty()) && is_anything_due(context)
 }
 
 /// Whether the operation may find a key or a field that has expired but has not been removed yet.
-pub fn sees_expiry<R: Rows>(
+pub(crate) fn sees_expiry<R: Rows>(
     context: &ApplyContext<'_, R>,
     namespace: &Namespace,
     operation: &Operation,
@@ -94,7 +94,7 @@ pub fn sees_expiry<R: Rows>(
 }
 
 /// Whether the key or one of its fields has expired but has not been removed yet.
-pub fn is_key_due<R: Rows>(context: &ApplyContext<'_, R>, key: &Key) -> Result<bool, R::Error> {
+pub(crate) fn is_key_due<R: Rows>(context: &ApplyContext<'_, R>, key: &Key) -> Result<bool, R::Error> {
     if !is_anything_due(context) {
         return Ok(false);
     }
@@ -103,7 +103,7 @@ pub fn is_key_due<R: Rows>(context: &ApplyContext<'_, R>, key: &Key) -> Result<b
 }
 
 /// Returns the outcomes that these evaluated items would have if they were applied.
-pub fn outcomes(items: &[Item]) -> Vec<Outcome> {
+pub(crate) fn outcomes(items: &[Item]) -> Vec<Outcome> {
     let answer = |item: &Item| match &item.write {
         Write::Effects(effects) => effects.answer.clone(),
         _ => None,

@@ -42,7 +42,7 @@ struct Admission {
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies an admitted step, and stores its reply in the session unless the transaction must restart.
-    pub fn commit_step(
+    pub(crate) fn commit_step(
         &mut self,
         item: &Item,
         part: &Operations,

@@ -12,7 +12,7 @@ use dkc_kv::{Expiry, Fault, Operation, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The executor of the simple actions.
-pub trait SimpleActs {
+pub(crate) trait SimpleActs {
     /// The reason why the whole command ends.
     type Abort;
     /// Runs an operation. An error is returned as its answer.
@@ -32,7 +32,7 @@ fn on_key(key: &Bytes, act: impl Into<Act>) -> Operation {
 }
 
 /// Carries out an operation whose action is composed of simple ones.
-pub fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation) -> Answer<A> {
+pub(crate) fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation) -> Answer<A> {
     let key = &operation.key;
     match &operation.act {
         Act::Compound(act) => carry_out_compound(acts, operation, act),

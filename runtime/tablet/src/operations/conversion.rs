@@ -29,7 +29,7 @@ type Portion = (Vec<(Vec<u8>, Vec<u8>)>, Option<Bytes>);
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Carries out the next step of the conversion of old collections to trees, if it is under way.
-    pub fn convert_collections(&mut self) -> Result<(), R::Error> {
+    pub(crate) fn convert_collections(&mut self) -> Result<(), R::Error> {
         let Some(from) = self.tablet.convert_from.clone() else { return Ok(()) };
         let (mut old_heads, mut visited, mut next) = (Vec::new(), 0, None);
         try_scan_range(self.rows, &from, &[KIND_DATA + 1], |row, value| {

@@ -30,7 +30,7 @@ const SET: Event = ('$', "set");
 
 /// The properties of a key that are compared to detect a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct KeySnapshot {
+pub(crate) struct KeySnapshot {
     version: u64,
     expires_at_ms: Option<u64>,
     elements: u64,
@@ -39,7 +39,7 @@ pub struct KeySnapshot {
 impl<R: Rows> ApplyContext<'_, R> {
     /// Publishes a key event, if the namespace has enabled its class. `class` is a letter of
     /// `notify-keyspace-events`.
-    pub fn notify(&mut self, key: &Key, class: char, event: &'static str) {
+    pub(crate) fn notify(&mut self, key: &Key, class: char, event: &'static str) {
         for message in self.tablet.events(&key.namespace).messages(class, event, &key.bytes) {
             let position = self.tablet.next_version();
             self.tablet.published.push(PublishedMessage {
@@ -50,7 +50,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    pub fn key_snapshot(&self, key: &Key) -> Result<Option<KeySnapshot>, R::Error> {
+    pub(crate) fn key_snapshot(&self, key: &Key) -> Result<Option<KeySnapshot>, R::Error> {
         let found = self.find_row(key)?;
         let elements = found.head().map_or(0, |head| head.elements);
         Ok(found.live().map(|record| KeySnapshot {
@@ -146,7 +146,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Publishes the events of a plain write, which both memcached and Redis clients send.
-    pub fn notify_write(
+    pub(crate) fn notify_write(
         &mut self,
         write: &Write,
         key: &Key,

@@ -29,7 +29,7 @@ struct PlacedRecord<'t> {
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Stores all records of a table, or none of them.
-    pub fn load_table(&mut self, namespace: &Namespace, table: &Bytes) -> Result<Reply, R::Error> {
+    pub(crate) fn load_table(&mut self, namespace: &Namespace, table: &Bytes) -> Result<Reply, R::Error> {
         // The write names only one of its keys, so nothing has checked the locks of the others (N3).
         if self.tablet.transactions.has_locks() || table.len() > BATCH_BYTES_MAX {
             return Ok(DECLINED);

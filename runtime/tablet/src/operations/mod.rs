@@ -9,11 +9,11 @@
 mod collection;
 mod commit;
 mod compound;
-pub mod compound_writes;
+pub(crate) mod compound_writes;
 mod conversion;
 mod draft;
 mod events;
-pub mod feed;
+pub(crate) mod feed;
 mod hash;
 mod key;
 mod list;
@@ -28,7 +28,7 @@ mod string;
 mod tests;
 mod transaction;
 mod value;
-pub mod whole_value;
+pub(crate) mod whole_value;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -38,9 +38,10 @@ use dkc_kv::codec::unpack;
 use dkc_kv::operation::transaction::RESTART;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, NamespaceAct, Operation, Operations};
 use dkc_kv::{Fault, Key, Read, Reply, Value};
-pub use key::{PatternTarget, pattern_target};
-pub use stream::READ_GROUP_SUFFIX;
-pub use transaction::{Step, abort_text, reports_limit};
+pub(crate) use key::{PatternTarget, pattern_target};
+pub(crate) use stream::READ_GROUP_SUFFIX;
+pub use transaction::abort_text;
+pub(crate) use transaction::{Step, reports_limit};
 
 use crate::apply::ApplyContext;
 use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter, answer_max_bytes};
@@ -68,7 +69,7 @@ fn misrouted_error<T, E>() -> Result<T, EarlyExit<E>> {
 
 /// Answers operations that change nothing. Once their answers exceed the memory budget, the rest get an
 /// error. A `WATCH` of an absent key also makes this replica remember the key (see `watches.rs`).
-pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Result<Reply, R::Error> {
+pub(crate) fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Result<Reply, R::Error> {
     read_metered(tablet, rows, operations, &Meter::enforced(tablet.value_max_bytes), false)
 }
 
@@ -163,7 +164,7 @@ impl Tablet {
 }
 
 /// Returns an array of the answers for a transaction, or the only answer for a single command.
-pub fn join_answers(operations: &Operations, mut answers: Vec<Value>) -> Value {
+pub(crate) fn join_answers(operations: &Operations, mut answers: Vec<Value>) -> Value {
     match operations.watched {
         Some(_) => Value::Array(answers),
         None => answers.pop().unwrap_or(Value::Nil),
@@ -211,7 +212,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Removes a key if it has expired, or else its expired fields, and publishes the events. It does nothing
     /// before the tablet has used `Capability::Settings`, which introduced both key events and expiring
     /// fields.
-    pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
+    pub(crate) fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
         let now_ms = self.tablet.clock_ms();
         if self.tablet.replays(OldRule::NoKeyEvents) || !self.may_have_expired() {
             return Ok(());

@@ -25,7 +25,7 @@ use crate::watches::is_token;
 use crate::{Rows, Tablet};
 
 /// The result of one operation.
-pub enum Step {
+pub(crate) enum Step {
     /// The operation's answer. It may be an error, if the operation changed nothing.
     Answer(Value),
     /// An error after which the whole command must be rolled back.
@@ -123,7 +123,7 @@ pub fn abort_text(operations: &Operations, error: &Value) -> String {
 }
 
 /// Returns whether the answer is the error of a limit that Redis does not have.
-pub fn reports_limit(answer: &Value) -> bool {
+pub(crate) fn reports_limit(answer: &Value) -> bool {
     use Fault::{AnswerTooLarge, ElementTooLong, TooLarge, TooManyElements};
     matches!(answer, Value::Fault(TooLarge | ElementTooLong | TooManyElements | AnswerTooLarge))
 }
@@ -131,7 +131,7 @@ pub fn reports_limit(answer: &Value) -> bool {
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies a command or transaction. Returns `None` if it was applied but its answer was dropped
     /// (`drops_answers`).
-    pub fn operations(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
+    pub(crate) fn operations(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
         if let Some(refusal) = self.refusal(operations)? {
             return Ok(Some(refusal));
         }
@@ -226,7 +226,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Whether this answer of the last operation reports one of dkc's own limits.
-    pub fn is_over_limit(&self, answer: &Value) -> bool {
+    pub(crate) fn is_over_limit(&self, answer: &Value) -> bool {
         self.meter.is_exceeded() || reports_limit(answer)
     }
 
@@ -274,7 +274,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Applies the writes that the leader recorded when it evaluated a script or message. The leader has
     /// already checked their memory budget and has their answers.
-    pub fn apply_effects(&mut self, operations: &Operations) -> Result<(), R::Error> {
+    pub(crate) fn apply_effects(&mut self, operations: &Operations) -> Result<(), R::Error> {
         self.meter = Meter::unenforced();
         if self.refusal(operations)?.is_none() {
             for operation in &operations.all {
@@ -285,7 +285,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Starts to measure a command. It ends with `commit` or `roll_back` of the changes.
-    pub fn begin_command(&mut self) {
+    pub(crate) fn begin_command(&mut self) {
         self.meter = Meter::enforced(self.tablet.value_max_bytes);
         self.expired_bytes = 0;
         self.changes.begin();
@@ -293,7 +293,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Returns the reply if no operation may run: the keys span slots, a key is too long, or a watched key
     /// has changed. It removes the expired data of each watched key before it compares the version.
-    pub fn refusal(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
+    pub(crate) fn refusal(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
         if operations.step().is_none() && !is_in_one_slot(operations) {
             return Ok(Some(Reply::Value(Value::Fault(Fault::CrossSlot))));
         }
@@ -311,7 +311,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Carries out one operation of the running command, after removing the expired data of its keys.
-    pub fn step(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
+    pub(crate) fn step(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
         if self.may_have_expired() {
             operation.keys().try_for_each(|key| self.settle(namespace, key))?;
         }

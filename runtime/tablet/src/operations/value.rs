@@ -24,7 +24,7 @@ use crate::view::View;
 const RANK_CURSOR: u8 = 2;
 
 /// The mark and the sizes of a collection's next entry.
-pub struct NextEntry {
+pub(crate) struct NextEntry {
     pub mark: u8,
     pub name_bytes: usize,
     pub value_bytes: usize,

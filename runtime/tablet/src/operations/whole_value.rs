@@ -24,7 +24,7 @@ use crate::rows::RecordHeader;
 use crate::view::View;
 
 /// The error for a value that cannot leave its tablet in one piece.
-pub const TOO_LARGE: &str = "TOOLARGE the value is too large for a command across slots or databases; \
+pub(crate) const TOO_LARGE: &str = "TOOLARGE the value is too large for a command across slots or databases; \
     give the keys the same hash tag, or copy the elements in batches";
 
 /// The most members and bytes of a set that [`Members::AllIfFew`] returns.
@@ -32,7 +32,7 @@ const FEW_MEMBERS: (u64, u64) = (128, 16 * 1024);
 
 /// A key's value, with the metadata that a rename preserves.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct WholeValue {
+pub(crate) struct WholeValue {
     pub content: Content,
     field_expiries: FieldExpiries,
     consumers: Vec<ConsumerActivity>,
@@ -180,7 +180,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 /// Packs a list, set or sorted set as a [`WholeValue`], unless it is empty.
-pub fn pack_elements(content: Content) -> Option<Bytes> {
+pub(crate) fn pack_elements(content: Content) -> Option<Bytes> {
     let has_elements = content.names_and_values().next().is_some();
     has_elements.then(|| pack(&WholeValue::from(content)))
 }

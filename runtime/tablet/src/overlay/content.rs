@@ -9,7 +9,7 @@ use crate::page::Page;
 use crate::rows::RecordHeader;
 
 #[derive(Debug)]
-pub enum Content {
+pub(crate) enum Content {
     Removed,
     Encoded(Bytes),
     /// A page of a tree, which needs no validation.
@@ -19,7 +19,7 @@ pub enum Content {
 
 /// The data row of a collection or paged string.
 #[derive(Debug)]
-pub struct DecodedHead {
+pub(crate) struct DecodedHead {
     pub header: RecordHeader,
     pub head: Head,
     encoded: OnceLock<Bytes>,
@@ -32,13 +32,13 @@ impl DecodedHead {
 }
 
 impl Content {
-    pub fn of_head(header: &RecordHeader, head: Head) -> Content {
+    pub(crate) fn of_head(header: &RecordHeader, head: Head) -> Content {
         Content::Head(Box::new(DecodedHead { header: header.as_stored(), head, encoded: OnceLock::new() }))
     }
 
     /// The size of the encoded value.
     #[inline]
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Content::Removed => 0,
             Content::Encoded(value) => value.len(),
@@ -49,7 +49,7 @@ impl Content {
 
     /// Returns the encoded value, or `None` for a removed row.
     #[inline]
-    pub fn value(&self) -> Option<&[u8]> {
+    pub(crate) fn value(&self) -> Option<&[u8]> {
         match self {
             Content::Removed => None,
             Content::Encoded(value) => Some(value),
@@ -60,7 +60,7 @@ impl Content {
 
     /// Like `value`, for a caller that keeps it.
     #[inline]
-    pub fn shared_value(&self) -> Option<Bytes> {
+    pub(crate) fn shared_value(&self) -> Option<Bytes> {
         match self {
             Content::Removed => None,
             Content::Encoded(value) => Some(value.clone()),
@@ -69,7 +69,7 @@ impl Content {
         }
     }
 
-    pub fn into_value(self) -> Option<Bytes> {
+    pub(crate) fn into_value(self) -> Option<Bytes> {
         match self {
             Content::Removed => None,
             Content::Encoded(value) => Some(value),

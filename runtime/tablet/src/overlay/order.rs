@@ -9,7 +9,7 @@ fn kind_of(row: &[u8]) -> usize {
 }
 
 /// Returns the positions of the items in the bytewise order of their rows.
-pub fn sorted_positions<T>(items: &[T], row_of: impl Fn(&T) -> &[u8]) -> Vec<usize> {
+pub(crate) fn sorted_positions<T>(items: &[T], row_of: impl Fn(&T) -> &[u8]) -> Vec<usize> {
     let mut prefixes: [Option<&[u8]>; KINDS] = [None; KINDS];
     for row in items.iter().map(&row_of) {
         let prefix = prefixes[kind_of(row)].get_or_insert(row);

@@ -282,7 +282,7 @@ fn an_expired_key_is_absent_for_reads_and_writes_and_never_reappears() {
 #[test]
 fn expired_records_are_removed_in_bounded_steps() {
     let mut replica = Replica::new();
-    let many = EXPIRE_PER_BATCH_MAX + 10;
+    let many = crate::removal::EXPIRE_PER_BATCH_MAX + 10;
     let writes: Vec<_> =
         (0..many).map(|n| store(&format!("k{n}"), StoreMode::Set, "v", Expiry::At(2000))).collect();
     replica.at(1000, &writes);

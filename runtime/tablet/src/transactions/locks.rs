@@ -25,7 +25,7 @@ pub(super) fn hash_of(namespace: &Namespace) -> u64 {
 }
 
 /// Returns the lock of each key.
-pub fn locks_of(
+pub(crate) fn locks_of(
     namespace: &Namespace,
     keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
 ) -> impl Iterator<Item = Lock> {
@@ -65,7 +65,7 @@ pub fn claims_of_operations(operations: &Operations) -> Vec<Claim> {
 }
 
 /// Returns the locks that must be free for a write to be applied.
-pub fn claims_of_write(write: &Write) -> Vec<Claim> {
+pub(crate) fn claims_of_write(write: &Write) -> Vec<Claim> {
     match write {
         Write::Operations(operations) => claims_of_operations(operations),
         Write::Flush { namespace, after_ms: 0 } => of_namespace(namespace),
@@ -82,7 +82,7 @@ pub fn claims_of_write(write: &Write) -> Vec<Claim> {
 /// A part publishes its key events when it is resolved, which can be after the client's reply. A new setting
 /// for key events therefore waits for all parts. The tablet does not check this when it applies the setting,
 /// because stored logs contain settings that were applied beside a part.
-pub fn claims_in_queue(write: &Write) -> Vec<Claim> {
+pub(crate) fn claims_in_queue(write: &Write) -> Vec<Claim> {
     match write {
         Write::Notify { namespace, .. } => of_namespace(namespace),
         write => claims_of_write(write),

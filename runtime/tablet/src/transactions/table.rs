@@ -15,7 +15,7 @@ use crate::rows::KIND_SYSTEM;
 
 /// The records of one kind. `LETTER` is the second byte of their rows' keys.
 #[derive(Debug, Clone)]
-pub struct Table<T, const LETTER: u8> {
+pub(crate) struct Table<T, const LETTER: u8> {
     records: BTreeMap<AttemptId, (u32, T)>,
     /// The unused row numbers below the highest that was ever used.
     free: BTreeSet<u32>,
@@ -37,7 +37,7 @@ impl<T: Serialize + DeserializeOwned, const LETTER: u8> Table<T, LETTER> {
     }
 
     /// Loads a row, unless it is of another kind. Rows must be loaded in ascending order.
-    pub fn load(&mut self, row: &[u8], value: &[u8]) -> Result<Option<AttemptId>, BadBytes> {
+    pub(crate) fn load(&mut self, row: &[u8], value: &[u8]) -> Result<Option<AttemptId>, BadBytes> {
         let number = row.strip_prefix(&[KIND_SYSTEM, LETTER]).and_then(|number| number.try_into().ok());
         let Some(number) = number.map(u32::from_be_bytes) else { return Ok(None) };
         let (id, record) = unpack(value, "transaction row")?;
@@ -46,34 +46,34 @@ impl<T: Serialize + DeserializeOwned, const LETTER: u8> Table<T, LETTER> {
         Ok(Some(id))
     }
 
-    pub fn insert(&mut self, id: AttemptId, record: T, changes: &mut Overlay) {
+    pub(crate) fn insert(&mut self, id: AttemptId, record: T, changes: &mut Overlay) {
         self.remove(id, changes);
         let number = self.free.pop_first().unwrap_or_else(|| self.end());
         changes.insert(Self::row(number), Some(pack(&(id, &record))));
         self.records.insert(id, (number, record));
     }
 
-    pub fn remove(&mut self, id: AttemptId, changes: &mut Overlay) -> Option<T> {
+    pub(crate) fn remove(&mut self, id: AttemptId, changes: &mut Overlay) -> Option<T> {
         let (number, record) = self.records.remove(&id)?;
         self.free.insert(number);
         changes.insert(Self::row(number), None);
         Some(record)
     }
 
-    pub fn clear(&mut self, changes: &mut Overlay) {
+    pub(crate) fn clear(&mut self, changes: &mut Overlay) {
         changes
             .extend(std::mem::take(self).records.into_values().map(|(number, _)| (Self::row(number), None)));
     }
 
-    pub fn get(&self, id: AttemptId) -> Option<&T> {
+    pub(crate) fn get(&self, id: AttemptId) -> Option<&T> {
         self.records.get(&id).map(|(_, record)| record)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (AttemptId, &T)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (AttemptId, &T)> {
         self.records.iter().map(|(id, (_, record))| (*id, record))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 }

@@ -22,7 +22,7 @@ const MERGED_MAX_BYTES: usize = PAGE_MAX_BYTES * 3 / 4;
 pub(super) const CUT_SEPARATOR_BYTES: usize = 256;
 
 /// The pages of one tree below its root.
-pub trait PageStore {
+pub(crate) trait PageStore {
     type Error: From<BadBytes>;
 
     fn read(&self, number: u64) -> Result<Option<Page>, Self::Error>;
@@ -39,7 +39,7 @@ type Piece = (Vec<u8>, Page);
 
 impl Tree {
     /// Replaces the value at the cursor, or adds the entry if there is none. A list's elements have no key.
-    pub fn put<S: PageStore>(
+    pub(crate) fn put<S: PageStore>(
         &mut self,
         store: &mut S,
         cursor: Cursor,
@@ -50,7 +50,7 @@ impl Tree {
 
     /// Like `put`, but leaves a large neighbour's page unchanged, and cuts a long separator between the two.
     /// Only state format 12 and later ones allow this.
-    pub fn put_apart<S: PageStore>(
+    pub(crate) fn put_apart<S: PageStore>(
         &mut self,
         store: &mut S,
         cursor: Cursor,
@@ -80,7 +80,7 @@ impl Tree {
     }
 
     /// Removes the entry at the cursor, if there is one.
-    pub fn remove<S: PageStore>(&mut self, store: &mut S, cursor: Cursor) -> Result<(), S::Error> {
+    pub(crate) fn remove<S: PageStore>(&mut self, store: &mut S, cursor: Cursor) -> Result<(), S::Error> {
         if cursor.is_found { self.replace(store, cursor, &[]) } else { Ok(()) }
     }
 

@@ -27,16 +27,16 @@ use bytes::Bytes;
 use dkc_kv::codec::BadBytes;
 
 use crate::page::{Item, Page, compare_keys};
-pub use edit::PageStore;
+pub(crate) use edit::PageStore;
 
 /// This bit is set in the first byte of a cut separator. The first byte of a key, its mark, never has it.
 const CUT: u8 = 0x80;
 
 /// Reads a page by its number.
-pub type ReadPage<'a, E> = &'a dyn Fn(u64) -> Result<Option<Page>, E>;
+pub(crate) type ReadPage<'a, E> = &'a dyn Fn(u64) -> Result<Option<Page>, E>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tree {
+pub(crate) struct Tree {
     pub root: Page,
     /// The number that the next new page gets.
     pub next_page: u64,
@@ -44,7 +44,7 @@ pub struct Tree {
 
 /// A position in a tree.
 #[derive(Debug, Clone, Copy)]
-pub enum Target<'a> {
+pub(crate) enum Target<'a> {
     Key(&'a [u8]),
     /// The entry's index in the tree, counted from 0.
     Rank(u64),
@@ -105,7 +105,7 @@ impl Target<'_> {
 }
 
 /// The path from the root to a position in a leaf. It is valid until the tree is edited.
-pub struct Cursor {
+pub(crate) struct Cursor {
     /// The pages above the leaf, each with the index of the child that was followed.
     parents: Vec<(Page, usize)>,
     leaf: Page,
@@ -115,17 +115,17 @@ pub struct Cursor {
 
 impl Cursor {
     /// Returns the value of the entry at this position, if there is one.
-    pub fn value(&self) -> Option<&[u8]> {
+    pub(crate) fn value(&self) -> Option<&[u8]> {
         self.is_found.then(|| self.leaf.item(self.index).1)
     }
 
     /// Like `value`, for a caller that keeps it beyond an edit.
-    pub fn owned_value(&self) -> Option<Bytes> {
+    pub(crate) fn owned_value(&self) -> Option<Bytes> {
         self.is_found.then(|| self.leaf.value(self.index))
     }
 
     /// Returns the position just before this entry, at which a list inserts an element.
-    pub fn before(self) -> Cursor {
+    pub(crate) fn before(self) -> Cursor {
         Cursor { is_found: false, ..self }
     }
 }
@@ -164,12 +164,16 @@ impl Default for Tree {
 
 impl Tree {
     /// The number of entries.
-    pub fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         self.root.entries_before(self.root.length())
     }
 
     /// Returns the position at which the target is or would be.
-    pub fn seek<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, target: Target<'_>) -> Result<Cursor, E> {
+    pub(crate) fn seek<E: From<BadBytes>>(
+        &self,
+        read: ReadPage<'_, E>,
+        target: Target<'_>,
+    ) -> Result<Cursor, E> {
         let (mut parents, mut page, mut base) = (Vec::new(), self.root.clone(), 0);
         while !page.is_leaf() {
             let index = target.child_in(read, &page, base)?;
@@ -181,7 +185,7 @@ impl Tree {
         Ok(Cursor { parents, leaf: page, index, is_found })
     }
 
-    pub fn get<E: From<BadBytes>>(
+    pub(crate) fn get<E: From<BadBytes>>(
         &self,
         read: ReadPage<'_, E>,
         target: Target<'_>,
@@ -197,14 +201,14 @@ impl Tree {
     }
 
     /// Returns the number of entries with a smaller key.
-    pub fn rank<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, key: &[u8]) -> Result<u64, E> {
+    pub(crate) fn rank<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, key: &[u8]) -> Result<u64, E> {
         let Cursor { parents, index, .. } = self.seek(read, Target::Key(key))?;
         Ok(parents.iter().map(|(page, child)| page.entries_before(*child)).sum::<u64>() + index as u64)
     }
 
     /// Visits the entries starting at `from`, until `visit` returns false. Returns whether it reached the
     /// end.
-    pub fn scan<E: From<BadBytes>>(
+    pub(crate) fn scan<E: From<BadBytes>>(
         &self,
         read: ReadPage<'_, E>,
         from: Target<'_>,
@@ -215,7 +219,7 @@ impl Tree {
 
     /// Looks up several targets in turn, until `visit` returns false. If the targets are in ascending order,
     /// no page is read twice.
-    pub fn get_each<E: From<BadBytes>>(
+    pub(crate) fn get_each<E: From<BadBytes>>(
         &self,
         read: ReadPage<'_, E>,
         targets: &[Target<'_>],

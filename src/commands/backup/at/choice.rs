@@ -14,7 +14,7 @@ use crate::words::moment::{self, Moment};
 use dkc_archive::continuous::{MARKER_REACH_MS, Run, has_moment, restore_window};
 
 /// The cluster that the operator means by a name.
-pub struct WantedCluster<'a> {
+pub(crate) struct WantedCluster<'a> {
     pub name: &'a ClusterName,
     /// The id that `--of` names, or else the id that the inventory has for the name.
     pub id: Option<ClusterId>,
@@ -30,7 +30,7 @@ fn no_backup_error(message: String) -> CommandError {
 
 /// Returns the id of the cluster whose runs are used, or `None` if no cluster has the moment. A namesake is
 /// chosen only if it is the only one with the moment, and did not run at the same time as the wanted cluster.
-pub fn cluster_id(
+pub(crate) fn cluster_id(
     runs: &[Run],
     moment: Moment,
     wanted: &WantedCluster<'_>,
@@ -62,7 +62,7 @@ pub fn cluster_id(
 }
 
 /// Returns the run whose window has the moment, and the moment's time.
-pub fn run<'r>(
+pub(crate) fn run<'r>(
     runs: &'r [Run],
     moment: Moment,
     cluster: &ClusterName,
@@ -91,7 +91,12 @@ pub fn run<'r>(
 }
 
 /// Refuses a state that is much older than the moment that was asked for.
-pub fn check_age(run: &Run, at_ms: u64, state_ms: u64, cluster: &ClusterName) -> Result<(), CommandError> {
+pub(crate) fn check_age(
+    run: &Run,
+    at_ms: u64,
+    state_ms: u64,
+    cluster: &ClusterName,
+) -> Result<(), CommandError> {
     let early_ms = at_ms.saturating_sub(state_ms);
     if early_ms <= MARKER_REACH_MS {
         return Ok(());
@@ -108,7 +113,7 @@ pub fn check_age(run: &Run, at_ms: u64, state_ms: u64, cluster: &ClusterName) ->
 }
 
 /// Returns the last stored moment of the previous history, if the cluster was created again before this one.
-pub fn end_of_previous_history(runs: &[Run], at_ms: u64) -> Option<u64> {
+pub(crate) fn end_of_previous_history(runs: &[Run], at_ms: u64) -> Option<u64> {
     let holes = restore_window(runs)?.holes;
     holes
         .iter()

@@ -22,7 +22,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// The pause doubles up to this limit while backups succeed but are useless, because each one takes space.
 const BACKOFF_MAX: Duration = Duration::from_secs(3_600);
 
-pub struct BaseBackup {
+pub(crate) struct BaseBackup {
     /// The command for a full backup.
     command: Vec<String>,
     inventory: String,
@@ -54,7 +54,7 @@ enum State {
 }
 
 impl BaseBackup {
-    pub fn new(
+    pub(crate) fn new(
         command: Vec<String>,
         inventory: String,
         cluster: ClusterName,
@@ -76,22 +76,22 @@ impl BaseBackup {
     }
 
     /// Asks for a backup that starts from now on.
-    pub fn request_backup(&mut self) {
+    pub(crate) fn request_backup(&mut self) {
         self.state = State::Wanted(Instant::now());
     }
 
     /// Returns whether the last check has found a base for the newest changes.
-    pub fn is_confirmed(&self) -> bool {
+    pub(crate) fn is_confirmed(&self) -> bool {
         self.state == State::Confirmed
     }
 
     /// Returns whether a new base waits for a check, which can succeed now that this segment is stored.
-    pub fn awaits_check(&self, stored: SegmentName) -> bool {
+    pub(crate) fn awaits_check(&self, stored: SegmentName) -> bool {
         matches!(self.state, State::Written(marker_ms) if marker_ms < stored.to_ms)
     }
 
     /// Acts on a check of a segment of the current chain.
-    pub fn on_verdict(&mut self, ui: &Ui, verdict: &Verdict) {
+    pub(crate) fn on_verdict(&mut self, ui: &Ui, verdict: &Verdict) {
         match (self.awaits_check(verdict.segment), verdict.is_restorable) {
             (true, true) => {
                 (self.state, self.problem) = (State::Confirmed, None);
@@ -116,7 +116,7 @@ impl BaseBackup {
     }
 
     /// Starts the backup or looks at its outcome, without waiting. `open` is the unfinished segment.
-    pub fn advance(&mut self, ui: &Ui, open: &Segment) {
+    pub(crate) fn advance(&mut self, ui: &Ui, open: &Segment) {
         let outcome = match (self.child.as_mut().map(Child::try_wait), self.state) {
             (Some(Ok(None)), _) => return,
             (Some(Ok(Some(status))), _) if status.success() => self.check(),

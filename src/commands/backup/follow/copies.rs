@@ -26,7 +26,7 @@ const BUCKETS: usize = 4096;
 
 /// The copies for one step.
 #[derive(Default)]
-pub struct Copies {
+pub(crate) struct Copies {
     snapshots: Vec<CopySource>,
     rounds: u32,
     bytes: u64,
@@ -47,7 +47,7 @@ impl Copies {
     }
 
     /// Takes snapshots of the tablets that have unknown keys. Returns false if a limit forbids that.
-    pub async fn open(&mut self, feed: &mut FeedClient<'_>, entries: &[EntryChanges]) -> bool {
+    pub(crate) async fn open(&mut self, feed: &mut FeedClient<'_>, entries: &[EntryChanges]) -> bool {
         let is_huge =
             |change: &Change| matches!(change, Change::Key(_, Edit::TooLarge(bytes)) if *bytes > BYTES_MAX);
         if self.rounds == ROUNDS_MAX
@@ -70,7 +70,7 @@ impl Copies {
 
     /// Adds the unknown keys of the open snapshots to `entries`, which end at `reached`, and closes the
     /// snapshots.
-    pub async fn insert(
+    pub(crate) async fn insert(
         &mut self,
         feed: &mut FeedClient<'_>,
         interrupt: &Interrupt,

@@ -30,12 +30,12 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(1_800);
 const SEGMENTS_MAX: usize = 10_000;
 
 /// The outcome of a check for the segment that was the newest when the check began.
-pub struct Verdict {
+pub(crate) struct Verdict {
     pub segment: SegmentName,
     pub is_restorable: bool,
 }
 
-pub struct RestorabilityMonitor {
+pub(crate) struct RestorabilityMonitor {
     checker: Checker,
     /// The runs that the last successful check found, with the segments that were stored since.
     runs: Vec<Run>,
@@ -78,7 +78,7 @@ fn extend_matching_run(runs: &mut [Run], name: SegmentName) {
 
 impl RestorabilityMonitor {
     /// Starts with the runs that this checker has just found.
-    pub fn new(checker: Checker, runs: Vec<Run>) -> RestorabilityMonitor {
+    pub(crate) fn new(checker: Checker, runs: Vec<Run>) -> RestorabilityMonitor {
         let now = Instant::now();
         let (check_at, probe_at) = (now + pause_after(Duration::ZERO, checker.listed), now + PROBE_INTERVAL);
         RestorabilityMonitor {
@@ -92,7 +92,7 @@ impl RestorabilityMonitor {
         }
     }
 
-    pub fn note_stored(&mut self, name: SegmentName) {
+    pub(crate) fn note_stored(&mut self, name: SegmentName) {
         extend_matching_run(&mut self.runs, name);
         if let Some(running) = self.running.as_mut().filter(|item| item.stored_since.len() < SEGMENTS_MAX) {
             running.stored_since.push(name);
@@ -100,7 +100,7 @@ impl RestorabilityMonitor {
     }
 
     /// Starts a check or a probe if one is due. `newest` is the last segment that was stored.
-    pub fn start(&mut self, newest: Option<SegmentName>, is_urgent: bool) {
+    pub(crate) fn start(&mut self, newest: Option<SegmentName>, is_urgent: bool) {
         let started = Instant::now();
         let is_due = started >= self.check_at || is_urgent && self.failure.is_none();
         let is_probe_due = started >= self.probe_at && self.failure.is_none();
@@ -118,7 +118,7 @@ impl RestorabilityMonitor {
     }
 
     /// Takes the result of a check that has ended, without waiting.
-    pub fn finish(&mut self) -> Option<Verdict> {
+    pub(crate) fn finish(&mut self) -> Option<Verdict> {
         let RunningCheck { thread, newest, stored_since, .. } =
             self.running.take_if(|item| item.thread.is_finished())?;
         let (checker, runs, elapsed) = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -143,12 +143,12 @@ impl RestorabilityMonitor {
     }
 
     /// Returns the last moment that is known to be restorable.
-    pub fn restorable_ms(&self) -> Option<u64> {
+    pub(crate) fn restorable_ms(&self) -> Option<u64> {
         self.runs.iter().filter_map(Run::window).map(|(_, to_ms)| to_ms).max()
     }
 
     /// Returns the report for the servers. It has no window while the files cannot be checked.
-    pub fn report(&self) -> BackupCheck {
+    pub(crate) fn report(&self) -> BackupCheck {
         let is_stuck = self.running.as_ref().is_some_and(|running| running.started.elapsed() > OVERDUE_AFTER);
         let failure = self.failure.as_deref().or(is_stuck.then_some("the location does not answer"));
         BackupCheck {

@@ -37,7 +37,7 @@ const FULL_PAUSE: Duration = Duration::from_secs(1);
 /// An unchanged check is reported again after this time, for servers that have missed it.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-pub struct Stream<'a> {
+pub(crate) struct Stream<'a> {
     pub session: &'a Session,
     pub cluster: &'a ClusterName,
     pub place: &'a BackupLocation,
@@ -161,7 +161,7 @@ fn new_chain() -> u32 {
 impl Stream<'_> {
     /// Follows until an error, which is normally the operator's interruption. It then stores the changes that
     /// it has read, and returns that error.
-    pub async fn run(
+    pub(crate) async fn run(
         &self,
         mut cluster_id: ClusterId,
         recipients: Vec<String>,

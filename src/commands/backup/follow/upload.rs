@@ -12,7 +12,7 @@ use dkc_archive::ArchiveError;
 use dkc_archive::continuous::{Segment, SegmentName};
 use dkc_archive::store::Store;
 
-pub struct Uploads {
+pub(crate) struct Uploads {
     store: Arc<dyn Store>,
     /// The public keys for the next attempt.
     pub recipients: Arc<[String]>,
@@ -25,30 +25,30 @@ pub struct Uploads {
 }
 
 impl Uploads {
-    pub fn new(store: Arc<dyn Store>, recipients: Vec<String>) -> Uploads {
+    pub(crate) fn new(store: Arc<dyn Store>, recipients: Vec<String>) -> Uploads {
         Uploads { store, recipients: recipients.into(), waiting: VecDeque::new(), writing: None, last: None }
     }
 
-    pub fn push(&mut self, segment: Segment, history: Option<FeedHistoryId>, bytes: usize) {
+    pub(crate) fn push(&mut self, segment: Segment, history: Option<FeedHistoryId>, bytes: usize) {
         self.waiting.push_back((Arc::new(segment), history, bytes));
         self.start();
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting.iter().map(|(_, _, bytes)| bytes).sum()
     }
 
     /// Returns the last segment that is stored.
-    pub fn newest(&self) -> Option<SegmentName> {
+    pub(crate) fn newest(&self) -> Option<SegmentName> {
         self.last.as_ref().map(|(name, _)| *name)
     }
 
     /// Starts an attempt, unless one is running.
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         let Some((segment, history, _)) = self.waiting.front().filter(|_| self.writing.is_none()) else {
             return;
         };
@@ -72,7 +72,7 @@ impl Uploads {
     }
 
     /// Waits for the running attempt, and starts the next one after a success. It can be cancelled.
-    pub async fn finish_one(&mut self) -> Result<(), ArchiveError> {
+    pub(crate) async fn finish_one(&mut self) -> Result<(), ArchiveError> {
         let Some(writing) = &mut self.writing else { return std::future::pending().await };
         let outcome = writing.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.writing = None;

@@ -10,7 +10,7 @@ use crate::errors::{CommandError, codes, remedy};
 use dkc_archive::Manifest;
 use dkc_archive::owners::{Owner, Owners, SHORT_ID_DIGITS};
 
-pub enum Scope<'a> {
+pub(crate) enum Scope<'a> {
     /// The latest histories of these clusters. Other backups with the name `only` are shown, and stay.
     Latest { ids: BTreeSet<ClusterId>, only: Option<&'a ClusterName> },
     /// All histories of the cluster that `--cluster-id` names.
@@ -18,7 +18,7 @@ pub enum Scope<'a> {
 }
 
 /// Parses the value of `--cluster-id`.
-pub fn parse_id(word: &str) -> Result<String, String> {
+pub(crate) fn parse_id(word: &str) -> Result<String, String> {
     if word.len() >= SHORT_ID_DIGITS && word.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') {
         Ok(word.to_ascii_lowercase())
     } else {
@@ -32,7 +32,11 @@ impl<'a> Scope<'a> {
     /// A machine that only stores backups has no clusters in its inventory. A name that is not registered
     /// therefore stands for the only id that has this name in the place, if the operator typed the name or
     /// the inventory is empty.
-    pub fn latest(owners: &Owners<'_>, inventory: &Inventory, only: Option<&'a ClusterName>) -> Scope<'a> {
+    pub(crate) fn latest(
+        owners: &Owners<'_>,
+        inventory: &Inventory,
+        only: Option<&'a ClusterName>,
+    ) -> Scope<'a> {
         let registered = inventory.clusters.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
         let mut ids: BTreeSet<ClusterId> = registered.map(|(_, cluster)| cluster.id).gather();
         if ids.is_empty() {
@@ -47,7 +51,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Chooses the one cluster among `stored` whose id begins with `digits`.
-    pub fn from_id_prefix(
+    pub(crate) fn from_id_prefix(
         digits: &str,
         stored: impl Iterator<Item = ClusterId>,
     ) -> Result<Scope<'a>, CommandError> {
@@ -61,7 +65,7 @@ impl<'a> Scope<'a> {
             .next(remedy::in_backup_location("backup list -o yaml")))
     }
 
-    pub fn may_delete(&self, owner: Owner) -> bool {
+    pub(crate) fn may_delete(&self, owner: Owner) -> bool {
         match self {
             Scope::Latest { ids, .. } => owner.later_histories == 0 && ids.contains(&owner.cluster_id),
             Scope::Named(id) => owner.cluster_id == *id,
@@ -69,7 +73,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns whether the output has a row for this backup.
-    pub fn shows(&self, manifest: &Manifest) -> bool {
+    pub(crate) fn shows(&self, manifest: &Manifest) -> bool {
         match self {
             Scope::Latest { ids, only } => {
                 ids.contains(&manifest.cluster_id) || only.is_none_or(|only| *only == manifest.cluster)

@@ -49,7 +49,7 @@ struct LoggedError {
 impl Trial<'_> {
     /// Makes the backup, however long it takes. If the units are not to be enabled, it only warns of a place
     /// that this shell cannot read.
-    pub async fn run(&self, session: &Session, units: &Units) -> Result<(), CommandError> {
+    pub(crate) async fn run(&self, session: &Session, units: &Units) -> Result<(), CommandError> {
         if !units.is_enabled {
             if let Err(error) = self.place.open().and_then(|store| store.names()) {
                 session.ui.warn(&format!("{} may be unable to make backups: {error}", self.service));

@@ -12,20 +12,20 @@ const EVERY: &str = "OnCalendar=";
 const COMMAND: &str = "ExecStart=";
 const ENVIRONMENT: &str = "Environment=";
 
-pub fn timer_name(cluster: &ClusterName) -> String {
+pub(crate) fn timer_name(cluster: &ClusterName) -> String {
     format!("{UNIT_PREFIX}{cluster}{TIMER}")
 }
 
-pub fn service_name(cluster: &ClusterName) -> String {
+pub(crate) fn service_name(cluster: &ClusterName) -> String {
     format!("{UNIT_PREFIX}{cluster}{SERVICE}")
 }
 
 /// Returns the cluster that a timer's file name refers to, or `None` for any other file.
-pub fn cluster_of(timer: &str) -> Option<ClusterName> {
+pub(crate) fn cluster_of(timer: &str) -> Option<ClusterName> {
     timer.strip_prefix(UNIT_PREFIX)?.strip_suffix(TIMER)?.parse().ok()
 }
 
-pub struct Schedule<'a> {
+pub(crate) struct Schedule<'a> {
     pub cluster: &'a ClusterName,
     /// systemd's `OnCalendar`.
     pub every: &'a str,
@@ -37,7 +37,7 @@ pub struct Schedule<'a> {
 }
 
 impl Schedule<'_> {
-    pub fn timer(&self) -> String {
+    pub(crate) fn timer(&self) -> String {
         format!(
             "# Written by dkc. To change it: backup schedule -n {0} --every …; to remove it: backup schedule remove -n {0}\n\
              [Unit]\n\
@@ -54,7 +54,7 @@ impl Schedule<'_> {
         )
     }
 
-    pub fn service(&self) -> String {
+    pub(crate) fn service(&self) -> String {
         let Schedule { cluster, inventory, commands, .. } = self;
         // systemd sets `$HOME` for a system service only if the unit names a user.
         let user = if self.is_of_system { "User=root\n" } else { "" };
@@ -88,7 +88,7 @@ impl Schedule<'_> {
 }
 
 /// Renders the service that keeps `backup follow` running.
-pub fn follow_service(
+pub(crate) fn follow_service(
     cluster: &ClusterName,
     inventory: &str,
     command: &[String],
@@ -165,14 +165,14 @@ fn quote_word(text: &str, is_of_command: bool) -> String {
 
 /// The settings read back from a schedule's unit files.
 #[derive(Debug, PartialEq, Eq)]
-pub struct UnitFiles {
+pub(crate) struct UnitFiles {
     pub every: String,
     /// `DKC_INVENTORY=…`, as in the file.
     pub environment: String,
     pub commands: Vec<String>,
 }
 
-pub fn read(timer: &str, service: &str) -> UnitFiles {
+pub(crate) fn read(timer: &str, service: &str) -> UnitFiles {
     let all = |text: &str, key: &str| -> Vec<String> {
         text.lines().filter_map(|line| line.strip_prefix(key)).map(str::to_owned).collect()
     };
@@ -184,7 +184,7 @@ pub fn read(timer: &str, service: &str) -> UnitFiles {
 }
 
 /// Returns whether the service uses the inventory in the directory `inventory`.
-pub fn uses_inventory(written: &UnitFiles, inventory: &str) -> bool {
+pub(crate) fn uses_inventory(written: &UnitFiles, inventory: &str) -> bool {
     written.environment == inventory_variable(inventory)
 }
 

@@ -8,7 +8,7 @@ use super::item::Item;
 use super::ports::Listener;
 
 /// `is_shared` says that another node on the host has the same metrics port.
-pub fn judge(name: &ClusterName, metrics: &Listener, facts: &HostFacts, is_shared: bool) -> Item {
+pub(crate) fn judge(name: &ClusterName, metrics: &Listener, facts: &HostFacts, is_shared: bool) -> Item {
     let Listener { host, port, .. } = metrics;
     if facts.listener_on(host, *port).is_none() && !facts.listening.is_empty() {
         Item::fail(format!("nothing listens on the metrics port {port}"), format!("logs -n {name}"))

@@ -6,7 +6,7 @@ use super::item::Item;
 use crate::errors::CommandError;
 use crate::local::store::Store;
 
-pub fn judge(store: &Store, name: &ClusterName, id: ClusterId) -> Result<Item, CommandError> {
+pub(crate) fn judge(store: &Store, name: &ClusterName, id: ClusterId) -> Result<Item, CommandError> {
     let Some(view) = crate::local::authority::view_if_present(&store.authority_dir(), name, id)? else {
         return Ok(Item::fail("its key is not on this machine", "authority import --from FILE"));
     };

@@ -45,7 +45,7 @@ struct FoundBackup {
 }
 
 #[derive(Default)]
-pub struct Evidence {
+pub(crate) struct Evidence {
     found: Vec<FoundBackup>,
     /// Each place that could not be read completely, with the reason.
     unread: Vec<(String, String)>,
@@ -56,7 +56,7 @@ pub struct Evidence {
 }
 
 /// Returns the only item about the backups of a standby, or `None` for any other cluster.
-pub fn of_standby(ring: &RingFacts<'_>) -> Option<Item> {
+pub(crate) fn of_standby(ring: &RingFacts<'_>) -> Option<Item> {
     let primary = &ring.standby().filter(|pair| pair.role == ClusterRole::Standby)?.partner;
     Some(Item::warn(
         format!("a standby relies on the backups of {primary}"),
@@ -65,7 +65,7 @@ pub fn of_standby(ring: &RingFacts<'_>) -> Option<Item> {
 }
 
 impl Evidence {
-    pub async fn collect(
+    pub(crate) async fn collect(
         session: &Session,
         inventory: &Inventory,
         name: &ClusterName,
@@ -118,7 +118,7 @@ impl Evidence {
             .max_by_key(|found| (found.is_recent(now_ms).then_some(found.distance), found.taken_at_ms))
     }
 
-    pub fn judge(&self, name: &ClusterName, now_ms: u64) -> Vec<Item> {
+    pub(crate) fn judge(&self, name: &ClusterName, now_ms: u64) -> Vec<Item> {
         let mut items = Vec::from_iter(self.unread.iter().map(|(place, reason)| {
             Item::warn(
                 format!("cannot read all of {place}: {reason}"),
@@ -205,7 +205,7 @@ impl Evidence {
         }
     }
 
-    pub fn judge_test(&self, name: &ClusterName, test: Option<&BackupTest>, now_ms: u64) -> Item {
+    pub(crate) fn judge_test(&self, name: &ClusterName, test: Option<&BackupTest>, now_ms: u64) -> Item {
         let best = self.best(now_ms);
         let advice = best.map_or(format!("after the first backup: backup test -n {name}"), |best| {
             let identity = if best.is_encrypted { " --identity FILE" } else { "" };

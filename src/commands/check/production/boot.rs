@@ -16,7 +16,11 @@ const ENABLED_UNITS: &str = concat!(
 );
 
 /// Returns the output of `enabled_units.sh`, or `None` if no systemd has answered.
-pub async fn enabled_units(session: &Session, host: &HostAddress, facts: &HostFacts) -> Option<String> {
+pub(crate) async fn enabled_units(
+    session: &Session,
+    host: &HostAddress,
+    facts: &HostFacts,
+) -> Option<String> {
     let manager = match facts.service {
         ServiceManager::SystemdSystem => "system",
         ServiceManager::SystemdUser => "user",
@@ -28,7 +32,12 @@ pub async fn enabled_units(session: &Session, host: &HostAddress, facts: &HostFa
     Some(session.world.connected(host).await?.must(script).await.ok()?.text())
 }
 
-pub fn judge(node: &NodeName, host: &HostAddress, facts: &HostFacts, enabled_units: Option<&str>) -> Item {
+pub(crate) fn judge(
+    node: &NodeName,
+    host: &HostAddress,
+    facts: &HostFacts,
+    enabled_units: Option<&str>,
+) -> Item {
     if facts.obstacles.contains(&Obstacle::RootInMemory) {
         return Item::fail(
             format!("{} is in memory, so a reboot deletes it", facts.root),

@@ -7,32 +7,32 @@ use dkc_base::ids::ClusterName;
 use dkc_inventory::check::Grade;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Item {
+pub(crate) struct Item {
     pub grade: Grade,
     pub what: String,
     pub advice: Option<String>,
 }
 
 impl Item {
-    pub fn ok(what: impl Into<String>) -> Item {
+    pub(crate) fn ok(what: impl Into<String>) -> Item {
         Item { grade: Grade::Ok, what: what.into(), advice: None }
     }
 
-    pub fn warn(what: impl Into<String>, advice: impl Into<String>) -> Item {
+    pub(crate) fn warn(what: impl Into<String>, advice: impl Into<String>) -> Item {
         Item { grade: Grade::Warn, what: what.into(), advice: Some(advice.into()) }
     }
 
-    pub fn fail(what: impl Into<String>, advice: impl Into<String>) -> Item {
+    pub(crate) fn fail(what: impl Into<String>, advice: impl Into<String>) -> Item {
         Item { grade: Grade::Fail, ..Item::warn(what, advice) }
     }
 
     /// Reports a question that only the operator can answer. As a failure, it could never be fixed.
-    pub fn unknown(question: impl AsRef<str>, advice: impl Into<String>) -> Item {
+    pub(crate) fn unknown(question: impl AsRef<str>, advice: impl Into<String>) -> Item {
         Item::warn(format!("dkc cannot know {}", question.as_ref()), advice)
     }
 
     /// Reports that a node or host has not given the evidence for a topic.
-    pub fn unanswered(cluster: &ClusterName) -> Item {
+    pub(crate) fn unanswered(cluster: &ClusterName) -> Item {
         Item::fail("not checked, because there was no answer", format!("status -n {cluster}"))
     }
 }
@@ -44,7 +44,7 @@ mod tests {
     impl Item {
         /// Asserts the grade and a part of the text or advice, and that dkc accepts each advised command.
         #[track_caller]
-        pub fn assert(&self, grade: Grade, text: &str) {
+        pub(crate) fn assert(&self, grade: Grade, text: &str) {
             let advice = self.advice.as_deref().unwrap_or_default();
             assert!(self.grade == grade && (self.what.contains(text) || advice.contains(text)), "{self:?}");
             assert_eq!(advice.is_empty(), grade == Grade::Ok, "{self:?}");

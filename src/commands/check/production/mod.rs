@@ -69,7 +69,7 @@ impl Checklist {
 }
 
 /// Returns the checklist of a registered cluster. `of_hosts` has the findings of the ordinary checks.
-pub async fn findings(
+pub(crate) async fn findings(
     session: &Session,
     inventory: &Inventory,
     observed: &ObservedState,

@@ -10,7 +10,7 @@ use super::item::Item;
 use crate::local::store::BackupTest;
 use crate::ui::word;
 
-pub struct Node {
+pub(crate) struct Node {
     pub record: BackupNode,
     /// It is `None` if the node has not answered.
     pub report: Option<Report>,
@@ -20,12 +20,12 @@ pub struct Node {
 
 impl Node {
     /// Returns the command that changes these options. Without any, it makes the node back up at once.
-    pub fn command(&self, options: &str) -> String {
+    pub(crate) fn command(&self, options: &str) -> String {
         format!("backup enable -n {} {options}", self.record.cluster).trim_end().to_owned()
     }
 
     /// Judges whether the backups will continue.
-    pub fn repetition(&self, now_ms: u64) -> Item {
+    pub(crate) fn repetition(&self, now_ms: u64) -> Item {
         let BackupNode { cluster, id, .. } = &self.record;
         let Some(report) = &self.report else {
             return Item::fail("the backup node does not answer", format!("start slave --id {id}"));
@@ -44,21 +44,21 @@ impl Node {
 
     /// Warns if the node does not encrypt to the `listed` keys of the recipients file. The node got its keys
     /// when it was enabled, so an edit of that file does not reach it.
-    pub fn outdated_keys(&self, listed: &[String], file: &Path) -> Option<Item> {
+    pub(crate) fn outdated_keys(&self, listed: &[String], file: &Path) -> Option<Item> {
         let advice = self.command(&format!("--encrypt-to {}", word(&file.to_string_lossy())));
         (!listed.is_empty() && listed != self.record.settings.encrypt_to)
             .then(|| Item::warn("the backup node does not use the keys in your recipients file", advice))
     }
 
     /// Returns the failure of the node's last test.
-    pub fn failed_test(&self) -> Option<Item> {
+    pub(crate) fn failed_test(&self) -> Option<Item> {
         let error = self.report.as_ref()?.test.error.as_ref()?;
         let advice = format!("after you have fixed the cause: {}", self.command(""));
         Some(Item::fail(format!("the backup node's test failed: {error}"), advice))
     }
 
     /// Returns the node's last passed test. The node tests its newest backup, so one time stands for both.
-    pub fn passed_test(&self, cluster_id: dkc_base::ids::ClusterId) -> Option<BackupTest> {
+    pub(crate) fn passed_test(&self, cluster_id: dkc_base::ids::ClusterId) -> Option<BackupTest> {
         let job = &self.report.as_ref()?.test;
         Some(BackupTest {
             backup: job.backup.clone()?,
@@ -72,7 +72,7 @@ impl Node {
     }
 
     /// Judges the node's alerts. The list is empty if it has no webhook or has not answered.
-    pub fn alerts(&self) -> Vec<Item> {
+    pub(crate) fn alerts(&self) -> Vec<Item> {
         let Some(Report { webhook: Some(webhook), heartbeat, .. }) = &self.report else { return Vec::new() };
         let judge = |job: &Job, noun: &str| {
             let advice = self.command(&format!("--{noun} URL"));

@@ -11,14 +11,14 @@ use dkc_net::is_private;
 use super::item::Item;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     Nodes,
     Applications,
     Metrics,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Listener {
+pub(crate) struct Listener {
     pub purpose: Purpose,
     pub host: String,
     pub port: u16,
@@ -26,7 +26,7 @@ pub struct Listener {
     pub is_protected: bool,
 }
 
-pub fn metrics_listener(config: &NodeConfig) -> Option<Listener> {
+pub(crate) fn metrics_listener(config: &NodeConfig) -> Option<Listener> {
     let port = match config.role {
         Role::Server(_) => config.parameters.metrics_port,
         Role::Slave(_) => config.parameters.slave_metrics_port,
@@ -36,7 +36,7 @@ pub fn metrics_listener(config: &NodeConfig) -> Option<Listener> {
     Some(Listener { purpose: Purpose::Metrics, host, port, is_protected })
 }
 
-pub fn listeners(config: &NodeConfig) -> Vec<Listener> {
+pub(crate) fn listeners(config: &NodeConfig) -> Vec<Listener> {
     let mut all = match &config.role {
         Role::Server(server) => {
             let (host, port) = (server.listen.host.to_string(), server.listen.port);
@@ -63,7 +63,7 @@ fn addresses(listener: &Listener, facts: &HostFacts) -> Vec<IpAddr> {
     }
 }
 
-pub fn judge(name: &ClusterName, listener: &Listener, facts: &HostFacts) -> Item {
+pub(crate) fn judge(name: &ClusterName, listener: &Listener, facts: &HostFacts) -> Item {
     let (port, addresses) = (listener.port, addresses(listener, facts));
     let (clients, proof) = match listener.purpose {
         Purpose::Nodes => ("the cluster's nodes", "a certificate"),

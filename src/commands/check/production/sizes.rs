@@ -12,7 +12,7 @@ use crate::ui::numbers::bytes;
 /// The room that the manual recommends for the replication log and the reserve.
 const SPARE_BYTES: u64 = 10_000_000_000;
 
-pub fn disk(name: &ClusterName, state: &StateSize, free_bytes: u64) -> Item {
+pub(crate) fn disk(name: &ClusterName, state: &StateSize, free_bytes: u64) -> Item {
     let room = state.disk_bytes.saturating_add(free_bytes);
     let recommended = state.live_bytes.saturating_mul(3).saturating_add(SPARE_BYTES);
     if room >= recommended {
@@ -29,7 +29,12 @@ pub fn disk(name: &ClusterName, state: &StateSize, free_bytes: u64) -> Item {
     }
 }
 
-pub fn memory(inventory: &Inventory, name: &ClusterName, host: &HostAddress, size: Option<HostSize>) -> Item {
+pub(crate) fn memory(
+    inventory: &Inventory,
+    name: &ClusterName,
+    host: &HostAddress,
+    size: Option<HostSize>,
+) -> Item {
     match size.map(|size| sizing::small_host(inventory, name, host, size)) {
         Some(Some(found)) => Item::fail(found.what, found.advice.unwrap_or_default()),
         Some(None) => Item::ok("memory_bytes suits the host's memory"),

@@ -11,7 +11,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use super::item::Item;
 
 #[derive(Debug, Default)]
-pub struct Placement {
+pub(crate) struct Placement {
     replicas: u32,
     zones: usize,
     /// The hosts whose loss would leave a Raft group without a quorum.
@@ -24,7 +24,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    pub fn of(inventory: &Inventory, facts: &RingFacts<'_>, shares_machine: bool) -> Placement {
+    pub(crate) fn of(inventory: &Inventory, facts: &RingFacts<'_>, shares_machine: bool) -> Placement {
         let nodes = &facts.view.ring.nodes;
         Placement {
             replicas: facts.view.ring.replicas,
@@ -40,7 +40,7 @@ impl Placement {
     }
 }
 
-pub fn judge(name: &ClusterName, placement: &Placement) -> Item {
+pub(crate) fn judge(name: &ClusterName, placement: &Placement) -> Item {
     let Placement { replicas, zones, critical_hosts, critical_zones, .. } = placement;
     let apply = format!("apply config -c {name}");
     let three_replicas = format!("modify cluster -n {name} --replicas 3, then {apply}");

@@ -24,7 +24,7 @@ pub(super) struct Import<'s> {
 }
 
 impl<'s> Import<'s> {
-    pub fn new(server: &'s mut Server, args: &'s Args, existing: Existing) -> Import<'s> {
+    pub(crate) fn new(server: &'s mut Server, args: &'s Args, existing: Existing) -> Import<'s> {
         Import {
             server,
             args,
@@ -38,7 +38,7 @@ impl<'s> Import<'s> {
     }
 
     /// Stores a batch. It may call `meanwhile` while the server works.
-    pub async fn store(
+    pub(crate) async fn store(
         &mut self,
         mut records: Vec<ExportedRecord>,
         meanwhile: impl FnOnce(),

@@ -26,7 +26,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The replies that a command gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Replies {
+pub(crate) enum Replies {
     One,
     /// One, which may take any time.
     Delayed,
@@ -34,7 +34,7 @@ pub enum Replies {
     Endless,
 }
 
-pub struct Connection {
+pub(crate) struct Connection {
     client: ControlClient,
     kept: KeptConnection,
 }
@@ -42,7 +42,7 @@ pub struct Connection {
 impl Connection {
     /// Returns the connection with state, or opens one to the first slave that serves the namespace. Returns
     /// `None` if no such slave answers.
-    pub async fn find(
+    pub(crate) async fn find(
         session: &mut Session,
         cluster: &ClusterName,
         namespace: &Namespace,
@@ -84,7 +84,7 @@ impl Connection {
     }
 
     /// Sends a command and returns its reply. `on_reply` gets the replies of an endless command.
-    pub async fn request(
+    pub(crate) async fn request(
         mut self,
         session: &mut Session,
         args: &[Bytes],
@@ -195,7 +195,7 @@ fn database_number(pair: &Pair, namespace: &Namespace) -> Option<u32> {
 }
 
 /// Returns whether a slave of the cluster has a Redis pair that serves the namespace.
-pub fn has_pair(inventory: &Inventory, cluster: &ClusterName, namespace: &Namespace) -> bool {
+pub(crate) fn has_pair(inventory: &Inventory, cluster: &ClusterName, namespace: &Namespace) -> bool {
     inventory.pairs_of(cluster).any(|pair| database_number(pair, namespace).is_some())
 }
 
@@ -217,7 +217,7 @@ fn drop_lost_connection(session: &mut Session, cause: impl ToString) -> CommandE
 }
 
 /// Returns the error for a command that only a slave can run.
-pub fn no_pair(
+pub(crate) fn no_pair(
     session: &Session,
     cluster: &ClusterName,
     namespace: &Namespace,

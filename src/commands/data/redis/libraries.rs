@@ -22,7 +22,7 @@ pub(in crate::commands::data) enum Existing {
 }
 
 impl Existing {
-    pub fn of(keeps_existing: bool, replaces: bool) -> Existing {
+    pub(crate) fn of(keeps_existing: bool, replaces: bool) -> Existing {
         match (keeps_existing, replaces) {
             (true, _) => Existing::Kept,
             (false, true) => Existing::Replaced,

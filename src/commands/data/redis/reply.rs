@@ -9,7 +9,7 @@ use crate::commands::data::values::document;
 const DEPTH_MAX: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reply {
+pub(crate) enum Reply {
     Status(String),
     Error(String),
     Integer(i64),
@@ -21,19 +21,19 @@ pub enum Reply {
 
 /// A parser that reads each byte once, however the input is divided.
 #[derive(Default)]
-pub struct Parser {
+pub(crate) struct Parser {
     input: BytesMut,
     /// The arrays that are not complete, each with its length.
     open: Vec<(Vec<Reply>, usize)>,
 }
 
 impl Parser {
-    pub fn push(&mut self, bytes: &[u8]) {
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
     /// Returns the next reply, or `None` if it is not complete.
-    pub fn next(&mut self) -> Result<Option<Reply>, String> {
+    pub(crate) fn next(&mut self) -> Result<Option<Reply>, String> {
         while let Some((head, mut end)) = dkc_resp::reply::line(&self.input, 0) {
             let invalid = || format!("invalid reply {}", quoted(&head[..head.len().min(80)]));
             let (kind, rest) = head.split_first().ok_or_else(invalid)?;
@@ -79,7 +79,7 @@ impl Parser {
 
 impl Reply {
     /// Formats the reply for a terminal, with types and numbered elements.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         self.write(&mut text, 0);
         text
@@ -108,7 +108,7 @@ impl Reply {
     }
 
     /// Formats the reply for a pipe, with each value unchanged on a line of its own.
-    pub fn raw(&self) -> Vec<u8> {
+    pub(crate) fn raw(&self) -> Vec<u8> {
         let mut bytes = match self {
             Reply::Status(text) | Reply::Error(text) => text.clone().into_bytes(),
             Reply::Integer(number) => number.to_string().into_bytes(),
@@ -120,7 +120,7 @@ impl Reply {
         bytes
     }
 
-    pub fn document(&self) -> serde_json::Value {
+    pub(crate) fn document(&self) -> serde_json::Value {
         match self {
             Reply::Status(text) => text.clone().into(),
             Reply::Error(text) => serde_json::json!({ "error": text }),

@@ -15,12 +15,12 @@ fn find(words: &[String]) -> Option<(usize, &'static str)> {
 }
 
 /// Returns the arguments of the command that the words begin with, such as `key field` for `HGET`.
-pub fn syntax(words: &[String]) -> Option<&'static str> {
+pub(crate) fn syntax(words: &[String]) -> Option<&'static str> {
     find(words).map(|(_, arguments)| arguments)
 }
 
 /// Returns the arguments that may follow the words, or the subcommands of a command that needs one.
-pub fn remaining_syntax(words: &[String]) -> Option<String> {
+pub(crate) fn remaining_syntax(words: &[String]) -> Option<String> {
     let Some((named, arguments)) = find(words) else {
         let subcommands = dkc_resp::find(words.first()?)?.subcommands.iter();
         let names = subcommands.filter_map(|item| item.command.name.split_once('|')).map(|(_, name)| name);
@@ -59,7 +59,7 @@ fn split_arguments(arguments: &str) -> Vec<&str> {
 }
 
 /// Returns the error for a command that Redis's parser refuses.
-pub fn syntax_error(words: &[String], reason: &str) -> CommandError {
+pub(crate) fn syntax_error(words: &[String], reason: &str) -> CommandError {
     let error = CommandError::usage(reason.trim_start_matches("ERR "));
     let name = words[0].to_uppercase();
     match find(words) {

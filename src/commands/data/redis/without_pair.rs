@@ -12,13 +12,17 @@ use crate::errors::CommandError;
 /// The most keys in a reply, which the shell keeps in memory.
 const KEYS_MAX: u32 = 1_000_000;
 
-pub fn can_run(request: &Request) -> bool {
+pub(crate) fn can_run(request: &Request) -> bool {
     let is_whole_scan = matches!(request, Request::Scan(Scan { cursor: 0, kind: None, .. }));
     request.operation().is_some() || is_whole_scan || matches!(request, Request::Count | Request::Keys { .. })
 }
 
 /// `request` is the parsed form of `words`.
-pub async fn run(server: &mut Server, request: &Request, words: Vec<Bytes>) -> Result<Reply, CommandError> {
+pub(crate) async fn run(
+    server: &mut Server,
+    request: &Request,
+    words: Vec<Bytes>,
+) -> Result<Reply, CommandError> {
     let namespace = server.namespace.clone();
     let request = match request {
         Request::Keys { pattern } => return matching_keys(server, pattern).await,

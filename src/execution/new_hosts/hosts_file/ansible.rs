@@ -20,14 +20,14 @@ const NOT_FOUND: i32 = 127;
 
 /// The plugin with which Ansible reads a format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Plugin {
+pub(crate) enum Plugin {
     Ini,
     Yaml,
 }
 
 impl Plugin {
     /// Returns `None` if the text is a list or a table of hosts.
-    pub fn for_text(text: &str) -> Option<Plugin> {
+    pub(crate) fn for_text(text: &str) -> Option<Plugin> {
         let lines = text.lines().map(|line| line.split('#').next().unwrap_or(line).trim());
         let mut lines =
             lines.filter(|line| !line.is_empty() && !line.starts_with(';') && *line != "---").peekable();
@@ -50,7 +50,7 @@ fn is_heading(line: &str) -> bool {
 }
 
 /// Returns the hosts, groups and variables of the inventory at `path`, whose text is given.
-pub fn list(plugin: Plugin, text: &str, path: &Path) -> Result<InventoryListing, CommandError> {
+pub(crate) fn list(plugin: Plugin, text: &str, path: &Path) -> Result<InventoryListing, CommandError> {
     let name = crate::ui::word(&path.to_string_lossy()).to_string();
     let failure = |cause: String| {
         CommandError::usage(format!("Ansible cannot read the inventory {name}")).cause(cause).next(format!(

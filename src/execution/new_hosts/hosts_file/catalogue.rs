@@ -9,7 +9,7 @@ use crate::words::host_range;
 const HOSTS_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
-pub struct Catalogue {
+pub(crate) struct Catalogue {
     /// In the order of the file.
     hosts: Vec<Host>,
     positions: BTreeMap<String, usize>,
@@ -24,12 +24,12 @@ struct Host {
 }
 
 impl Catalogue {
-    pub fn has_host(&self, word: &str) -> bool {
+    pub(crate) fn has_host(&self, word: &str) -> bool {
         self.positions.contains_key(word)
     }
 
     /// Adds a host or a range of hosts. A host may appear several times.
-    pub fn add(&mut self, word: &str, variables: &[Variable], place: &str) -> Result<(), String> {
+    pub(crate) fn add(&mut self, word: &str, variables: &[Variable], place: &str) -> Result<(), String> {
         for word in host_range::expand(&[word.to_owned()]).map_err(|error| error.what.clone())? {
             let at = *self.positions.entry(word.clone()).or_insert(self.hosts.len());
             if at == HOSTS_MAX {
@@ -54,7 +54,7 @@ impl Catalogue {
         Ok(())
     }
 
-    pub fn destinations(self) -> Result<Vec<Destination>, String> {
+    pub(crate) fn destinations(self) -> Result<Vec<Destination>, String> {
         if self.hosts.is_empty() {
             return Err("the file names no host".into());
         }

@@ -9,13 +9,13 @@ use super::catalogue::Catalogue;
 use super::settings::{self, Variable};
 
 /// The group that has every host.
-pub const ALL: &str = "all";
+pub(crate) const ALL: &str = "all";
 const UNGROUPED: &str = "ungrouped";
 /// Finding the members of every group takes quadratic time.
 const COMPARED_GROUPS_MAX: usize = 1024;
 
 #[derive(Deserialize)]
-pub struct InventoryListing {
+pub(crate) struct InventoryListing {
     #[serde(rename = "_meta")]
     meta: Meta,
     #[serde(flatten)]
@@ -45,11 +45,11 @@ fn text_of(value: &Value) -> Option<String> {
 
 impl InventoryListing {
     /// Returns `None` if the text is no such listing.
-    pub fn parse(text: &str) -> Option<InventoryListing> {
+    pub(crate) fn parse(text: &str) -> Option<InventoryListing> {
         serde_json::from_str(text).ok()
     }
 
-    pub fn has_hosts(&self) -> bool {
+    pub(crate) fn has_hosts(&self) -> bool {
         self.groups.values().any(|group| !group.hosts.is_empty())
     }
 
@@ -75,13 +75,13 @@ impl InventoryListing {
     }
 
     /// Returns the groups that a command can choose, with [`ALL`] last.
-    pub fn groups_with_hosts(&self) -> Vec<&str> {
+    pub(crate) fn groups_with_hosts(&self) -> Vec<&str> {
         self.named_groups().map(|(name, _)| name).chain([ALL]).collect()
     }
 
     /// Returns false if the file may have hosts for different purposes, such as `[db]` and `[web]`. A common
     /// parent does not settle that, unless each of its children is another zone.
-    pub fn is_one_group(&self) -> bool {
+    pub(crate) fn is_one_group(&self) -> bool {
         let count = self.members(ALL).len();
         let zones_of = |child: &String| {
             let zone = |host: String| {
@@ -104,7 +104,7 @@ impl InventoryListing {
         self.meta.hostvars.get(host)?.get(name).filter(|value| !value.is_null())
     }
 
-    pub fn catalogue(&self, group: &str) -> Result<Catalogue, String> {
+    pub(crate) fn catalogue(&self, group: &str) -> Result<Catalogue, String> {
         let mut catalogue = Catalogue::default();
         for host in self.members(group) {
             let mut variables = Vec::new();

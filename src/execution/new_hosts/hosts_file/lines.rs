@@ -3,7 +3,7 @@
 use super::catalogue::Catalogue;
 use super::settings::Variable;
 
-pub fn read(text: &str) -> Result<Catalogue, String> {
+pub(crate) fn read(text: &str) -> Result<Catalogue, String> {
     let mut catalogue = Catalogue::default();
     for (line, number) in text.lines().map(str::trim).zip(1..) {
         if !line.starts_with(';') && line != "---" {

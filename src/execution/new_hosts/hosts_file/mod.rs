@@ -28,7 +28,7 @@ const FILE_MAX_BYTES: usize = 1 << 20;
 const LISTING_MAX_BYTES: usize = 16 << 20;
 
 /// Returns the hosts in the file. If `group` is given, returns only the hosts of that group.
-pub fn read_hosts_file(path: &Path, group: Option<&str>) -> Result<Vec<Destination>, CommandError> {
+pub(crate) fn read_hosts_file(path: &Path, group: Option<&str>) -> Result<Vec<Destination>, CommandError> {
     let name = path.display();
     let bytes = read_limited(path, LISTING_MAX_BYTES).map_err(|error| {
         CommandError::new(&codes::FILE_UNREADABLE, format!("cannot read {name}")).cause(error.to_string())

@@ -36,12 +36,12 @@ const NAMES: &[(Setting, &[&str], Option<&str>)] = &[
 ];
 
 /// Returns the variables that can only mean one of dkc's settings.
-pub fn explicit_names() -> impl Iterator<Item = &'static str> {
+pub(crate) fn explicit_names() -> impl Iterator<Item = &'static str> {
     NAMES.iter().flat_map(|(_, names, _)| *names).copied()
 }
 
 #[derive(Debug, Clone)]
-pub struct Variable {
+pub(crate) struct Variable {
     pub name: String,
     pub value: String,
     /// Where it is defined, such as `line 3`.
@@ -49,7 +49,7 @@ pub struct Variable {
 }
 
 impl Variable {
-    pub fn new(name: &str, value: &str, place: &str) -> Variable {
+    pub(crate) fn new(name: &str, value: &str, place: &str) -> Variable {
         let name = name.trim().to_lowercase().replace('-', "_");
         Variable { name, value: value.trim().into(), place: place.into() }
     }
@@ -59,13 +59,13 @@ impl Variable {
         NAMES.iter().find(|(_, names, short)| names.contains(&name) || *short == Some(name)).map(|it| it.0)
     }
 
-    pub fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         self.setting().is_some()
     }
 }
 
 /// Applies the variables, of which later ones override earlier ones.
-pub fn apply(settings: &mut HostSettings, variables: &[Variable]) -> Result<(), String> {
+pub(crate) fn apply(settings: &mut HostSettings, variables: &[Variable]) -> Result<(), String> {
     for (setting, variable) in variables.iter().filter_map(|variable| Some((variable.setting()?, variable))) {
         set(settings, setting, variable).map_err(|cause| format!("{}: {cause}", variable.place))?;
     }

@@ -28,7 +28,7 @@ const OTHER_COLUMNS: &[(&str, &str)] = &[
 const HOST_LIKE: &str = "server node machine";
 
 /// Returns `None` if the text does not begin with a header.
-pub fn read(text: &str) -> Option<Result<Catalogue, String>> {
+pub(crate) fn read(text: &str) -> Option<Result<Catalogue, String>> {
     // Excel may name the separator in a line of its own.
     let is_skipped = |line: &str| {
         let line = line.trim_matches(|c: char| c.is_whitespace() || ",;".contains(c));

@@ -43,7 +43,7 @@ pub(crate) struct RecordHosts<'a> {
 }
 
 impl<'a> RecordHosts<'a> {
-    pub fn of(session: &'a Session, inventory: &'a Inventory, cluster: &'a ClusterName) -> Self {
+    pub(crate) fn of(session: &'a Session, inventory: &'a Inventory, cluster: &'a ClusterName) -> Self {
         let servers = inventory.hosts_of(inventory.servers_of(cluster));
         let mut seen = session.store.sightings().hosts.clone();
         seen.retain(|address, _| servers.contains(address));
@@ -101,7 +101,7 @@ impl<'a> RecordHosts<'a> {
 
     /// Applies `change` to the inventory's record, and adds that record to the hosts' copies. Returns the
     /// combined record, or `None` if nothing was published.
-    pub async fn publish(&self, change: impl FnOnce(&mut BackupRecord)) -> Option<BackupRecord> {
+    pub(crate) async fn publish(&self, change: impl FnOnce(&mut BackupRecord)) -> Option<BackupRecord> {
         let (cluster_id, store) = (self.cluster_id()?, &self.session.store);
         let saved = store.update_backup_record(self.cluster, |record| {
             change(record);

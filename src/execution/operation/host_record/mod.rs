@@ -21,20 +21,20 @@ const WRITE: &str = include_str!("scripts/write.sh");
 const READ: &str = include_str!("scripts/read.sh");
 const FIND_ROOTS: &str = include_str!("scripts/find_roots.sh");
 
-pub const SCRIPT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const SCRIPT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The limit for all records of one host. An entry has about 200 bytes.
 const READ_MAX_BYTES: usize = 2 << 20;
 const MACHINE_ID_MAX_BYTES: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostRecord {
+pub(crate) struct HostRecord {
     /// The address of the host that stores this record.
     pub own: HostAddress,
     pub hosts: Vec<RecordedHost>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordedHost {
+pub(crate) struct RecordedHost {
     /// The address at which peers reach the host.
     pub address: HostAddress,
     pub name: Option<HostAddress>,
@@ -51,7 +51,11 @@ pub struct RecordedHost {
 
 impl RecordedHost {
     /// Returns `None` for the operator's own machine, which has no login.
-    pub fn of(inventory: &Inventory, address: &HostAddress, details: HostDetails) -> Option<RecordedHost> {
+    pub(crate) fn of(
+        inventory: &Inventory,
+        address: &HostAddress,
+        details: HostDetails,
+    ) -> Option<RecordedHost> {
         let host = inventory.hosts.get(address).filter(|host| !host.local)?;
         let details = details.valid_for(host);
         let slaves = inventory.slaves.values().filter(|slave| slave.host.as_ref() == Some(address));
@@ -69,7 +73,7 @@ impl RecordedHost {
     }
 
     /// Returns `base` with the recorded settings.
-    pub fn entry(&self, base: HostEntry) -> HostEntry {
+    pub(crate) fn entry(&self, base: HostEntry) -> HostEntry {
         let RecordedHost { name, user, port, zone, data_dir, .. } = self.clone();
         HostEntry { ssh_alias: name, user, port, zone, data_dir, ..base }
     }
@@ -87,7 +91,7 @@ impl RecordedHost {
     }
 }
 
-pub fn is_machine_id(text: &str) -> bool {
+pub(crate) fn is_machine_id(text: &str) -> bool {
     text.len() <= MACHINE_ID_MAX_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -114,12 +118,21 @@ async fn read_lines(host: &Host, root: &str, kind: &str, clusters: &[&str]) -> R
 }
 
 impl HostRecord {
-    pub async fn write(&self, host: &Host, root: &str, cluster: &ClusterName) -> Result<(), WorldError> {
+    pub(crate) async fn write(
+        &self,
+        host: &Host,
+        root: &str,
+        cluster: &ClusterName,
+    ) -> Result<(), WorldError> {
         write_line(host, root, KIND, cluster, self).await
     }
 
     /// Returns the readable records of these clusters, without their invalid entries.
-    pub async fn read(host: &Host, root: &str, clusters: &[&str]) -> Result<Vec<HostRecord>, WorldError> {
+    pub(crate) async fn read(
+        host: &Host,
+        root: &str,
+        clusters: &[&str],
+    ) -> Result<Vec<HostRecord>, WorldError> {
         Ok(read_lines(host, root, KIND, clusters).await?.lines().filter_map(HostRecord::parse).collect())
     }
 
@@ -129,18 +142,18 @@ impl HostRecord {
         Some(record)
     }
 
-    pub fn own_entry(&self) -> Option<&RecordedHost> {
+    pub(crate) fn own_entry(&self) -> Option<&RecordedHost> {
         self.hosts.iter().find(|host| host.address == self.own)
     }
 }
 
 /// A data directory with nodes, which may belong to another user than the login's.
-pub struct FoundRoot {
+pub(crate) struct FoundRoot {
     pub owner: String,
     pub path: String,
 }
 
-pub async fn find_roots(host: &Host) -> Result<Vec<FoundRoot>, WorldError> {
+pub(crate) async fn find_roots(host: &Host) -> Result<Vec<FoundRoot>, WorldError> {
     let text = host.must(Script::new("the search for nodes", FIND_ROOTS, &[], SCRIPT_TIMEOUT)).await?.text();
     let parse = |line: &str| {
         let (owner, path) = line.split_once('\t')?;

@@ -57,10 +57,10 @@ const BATCHES_WITHOUT_TABLES: u32 = 32;
 const BACKUP_RECORDERS: usize = 5;
 
 /// The timeout for taking a consistent snapshot. It allows for several attempts across elections.
-pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns a random id for `ControlRequest::Cut`. Its highest byte is left for the servers, which add to it.
-pub fn new_snapshot_id() -> u64 {
+pub(crate) fn new_snapshot_id() -> u64 {
     uuid::Uuid::new_v4().as_u64_pair().0 >> u8::BITS
 }
 
@@ -83,7 +83,7 @@ enum CopyOutcome {
 
 impl Servers<'_> {
     /// Executes a [`ClusterAction::BackUp`]. Panics for any other action.
-    pub async fn back_up(&self, action: &ClusterAction) -> Result<(), StepError> {
+    pub(crate) async fn back_up(&self, action: &ClusterAction) -> Result<(), StepError> {
         let ClusterAction::BackUp { cluster, directory, operation, encrypt_to, parent, blocks_key, .. } =
             action
         else {
@@ -279,7 +279,7 @@ impl Servers<'_> {
     /// the backup that has changed since the verification is refused before its records are stored.
     ///
     /// The records were decoded and checked when the plan was made, so the digests suffice here.
-    pub async fn restore(&self, from: &Restoration) -> Result<(), StepError> {
+    pub(crate) async fn restore(&self, from: &Restoration) -> Result<(), StepError> {
         let backup = planned_backup(from)?;
         let selection = Selection { namespace: from.namespace.as_ref(), prefixes: &from.prefixes };
         self.restore_selected(&backup, selection, from.records, |chunk| backup.check_digest(chunk)).await

@@ -36,7 +36,7 @@ type ReplyCheck = fn(&Reply, &str) -> bool;
 impl Servers<'_> {
     /// Retries the canary until it succeeds or [`CANARY_TIMEOUT`] has passed. It uses only the first
     /// endpoint, because that is the changed server, which has to prove that it works.
-    pub async fn canary(&self) -> Result<(), StepError> {
+    pub(crate) async fn canary(&self) -> Result<(), StepError> {
         let Some(endpoint) = self.endpoints.first() else { return Ok(()) };
         let mut retry = Retry::within(CANARY_TIMEOUT, PAUSE);
         loop {

@@ -17,12 +17,12 @@ pub(super) struct CatchUpWait {
 }
 
 impl CatchUpWait {
-    pub fn new() -> CatchUpWait {
+    pub(crate) fn new() -> CatchUpWait {
         CatchUpWait { began: Instant::now(), latest: None }
     }
 
     /// Returns a description of the copies in these clusters, as long as they make progress.
-    pub fn progress(&mut self, rings: &[RingFacts<'_>]) -> Option<String> {
+    pub(crate) fn progress(&mut self, rings: &[RingFacts<'_>]) -> Option<String> {
         let bytes = rings.iter().filter_map(RingFacts::catch_up_bytes).reduce(u64::saturating_add)?;
         let members = rings.iter().flat_map(RingFacts::catching_up);
         let lines: Vec<String> = members.map(|(number, text)| format!("No.{number} {text}")).collect();

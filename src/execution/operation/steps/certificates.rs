@@ -22,9 +22,9 @@ use crate::hosts::world::{STEP_LIMIT, Script, WorldError};
 use crate::local::authority::{self, Authority, Subject};
 
 /// The file in which `join` keeps the slave's key and certificate chain until the slave is installed.
-pub const STAGED_NODE: &str = "node.pem";
+pub(crate) const STAGED_NODE: &str = "node.pem";
 /// The file in which `join` keeps the trust anchors until the slave is installed.
-pub const STAGED_ANCHORS: &str = "ca.pem";
+pub(crate) const STAGED_ANCHORS: &str = "ca.pem";
 
 impl HostStep<'_> {
     /// Creates the cluster's authority on this machine. If the cluster has been bootstrapped since the plan

@@ -45,7 +45,7 @@ impl EndpointViews {
 impl Servers<'_> {
     /// Dispatches the action to the request or method that implements it.
     #[deny(clippy::wildcard_enum_match_arm)]
-    pub async fn run(&self, action: &ClusterAction) -> Result<(), StepError> {
+    pub(crate) async fn run(&self, action: &ClusterAction) -> Result<(), StepError> {
         match action {
             ClusterAction::BeginOperation { id, holder, what, .. } => {
                 self.acquire_lock(*id, holder, what).await

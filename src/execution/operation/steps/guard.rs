@@ -40,7 +40,7 @@ const UNANSWERED_MAX: u32 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The safety checks of one run of a plan.
-pub struct Guard<'a> {
+pub(crate) struct Guard<'a> {
     recheck: Recheck<'a>,
     scope: Scope,
     /// The hosts of the steps. One with a hung server answers late, and must still be able to stop it.
@@ -88,7 +88,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Checks the steps that are not in `done`. Call it after the operator has confirmed them.
-    pub async fn check_start(
+    pub(crate) async fn check_start(
         session: &Session,
         inventory: &Inventory,
         plan: &'a Plan,

@@ -50,7 +50,7 @@ const STOPPED_POLLS_TOTAL_MAX: u32 = 16;
 
 /// The reason why a step failed.
 #[derive(Debug, thiserror::Error)]
-pub enum StepError {
+pub(crate) enum StepError {
     #[error(transparent)]
     World(#[from] WorldError),
     #[error(transparent)]
@@ -123,7 +123,7 @@ const CHECK_CONFIGURATION: &str = r#"exec "$1/dkcd" check-config --dir "$1""#;
 const CHECK_PROGRAM: &str = r#"exec "$1/../bin/$2/dkc" daemon check-directory --dir "$1""#;
 
 /// A host action with the context that its execution needs.
-pub struct HostStep<'a> {
+pub(crate) struct HostStep<'a> {
     pub host: &'a Host,
     pub world: &'a crate::hosts::world::World,
     pub step: &'a Step,
@@ -141,7 +141,7 @@ pub struct HostStep<'a> {
 impl HostStep<'_> {
     /// Dispatches the action to the script or method that implements it.
     #[deny(clippy::wildcard_enum_match_arm)]
-    pub async fn run(&self) -> Result<(), StepError> {
+    pub(crate) async fn run(&self) -> Result<(), StepError> {
         let operation = self.plan.operation.as_str();
         match self.action {
             HostAction::MakeRoot { root } => {
@@ -244,7 +244,7 @@ impl HostStep<'_> {
 
     /// Leaves a receipt for this step on the host. For a configuration file, it also records the author, so
     /// that other operators can tell the change from an edit by hand.
-    pub async fn leave_receipt(&self, plan_digest: &str, inventory: String) -> Result<(), StepError> {
+    pub(crate) async fn leave_receipt(&self, plan_digest: &str, inventory: String) -> Result<(), StepError> {
         // After a program or a reboot, this step's connection may be gone.
         if matches!(
             self.action,

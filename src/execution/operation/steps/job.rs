@@ -58,12 +58,17 @@ pub(super) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    pub fn new(name: &'a str, on_line: OnLine<'a>) -> Job<'a> {
+    pub(crate) fn new(name: &'a str, on_line: OnLine<'a>) -> Job<'a> {
         let (output_path, unfinished_line, last_lines) = Default::default();
         Job { name, on_line, output_path, read_bytes: 0, unfinished_line, last_lines }
     }
 
-    pub async fn start(&self, host: &Host, program: &[String], limit: Duration) -> Result<(), WorldError> {
+    pub(crate) async fn start(
+        &self,
+        host: &Host,
+        program: &[String],
+        limit: Duration,
+    ) -> Result<(), WorldError> {
         let limit_s = limit.as_secs().to_string();
         let mut arguments = vec![self.name, RUN, UNDER_LIMIT, WITH_PASSWORD, &limit_s];
         arguments.extend(program.iter().map(String::as_str));
@@ -71,7 +76,7 @@ impl<'a> Job<'a> {
     }
 
     /// Reports the new lines of output, and returns the state. The host bounds the size of the output.
-    pub async fn poll(&mut self, host: &Host) -> Result<JobState, WorldError> {
+    pub(crate) async fn poll(&mut self, host: &Host) -> Result<JobState, WorldError> {
         const ACTION: &str = "reading the program's state";
         loop {
             let (first, count) = ((self.read_bytes + 1).to_string(), PIECE_BYTES.to_string());
@@ -113,7 +118,7 @@ impl<'a> Job<'a> {
     }
 
     /// Returns the last lines of output and the place of the rest, each after a newline.
-    pub fn output_summary(&self) -> String {
+    pub(crate) fn output_summary(&self) -> String {
         let place = (self.read_bytes > 0).then(|| format!("(all output is in {})", self.output_path));
         self.last_lines.iter().chain(&place).flat_map(|line| ["\n", line.as_str()]).collect()
     }

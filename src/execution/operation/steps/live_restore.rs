@@ -21,7 +21,7 @@ use super::saved_versions::{KeyNumbers, KeyState, SavedVersions};
 use super::servers::Servers;
 
 impl Servers<'_> {
-    pub async fn save_replaced(
+    pub(crate) async fn save_replaced(
         &self,
         wanted: &LiveRestoration,
         cluster: &ClusterName,
@@ -122,7 +122,7 @@ impl Servers<'_> {
         Ok(())
     }
 
-    pub async fn restore_live(&self, wanted: &LiveRestoration) -> Result<(), StepError> {
+    pub(crate) async fn restore_live(&self, wanted: &LiveRestoration) -> Result<(), StepError> {
         let (backup, versions) = (planned_backup(&wanted.from)?, SavedVersions::open(self)?);
         let store_all =
             async || Replacer::new(self, wanted, &versions).run(self.batches(&backup, wanted).await?).await;

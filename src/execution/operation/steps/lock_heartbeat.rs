@@ -17,7 +17,7 @@ use super::{Execution, StepError};
 impl Servers<'_> {
     /// Sends one heartbeat for the operation to every server. Errors are ignored, because a server may be
     /// down.
-    pub async fn send_lock_heartbeat(&self, id: OperationId) {
+    pub(crate) async fn send_lock_heartbeat(&self, id: OperationId) {
         let request = ControlRequest::HoldOperation { id };
         let heartbeats =
             self.endpoints.iter().map(|endpoint| self.request(endpoint, &request, ANSWER_TIMEOUT));
@@ -26,7 +26,7 @@ impl Servers<'_> {
 
     /// Releases the lock of an abandoned operation. If its holder has sent a heartbeat since the plan was
     /// made, the holder keeps the lock and the step fails.
-    pub async fn take_over(&self, id: OperationId, holder: &str) -> Result<(), StepError> {
+    pub(crate) async fn take_over(&self, id: OperationId, holder: &str) -> Result<(), StepError> {
         let answers = self.poll().await;
         let facts =
             answers.facts().ok_or_else(|| StepError::Refused("none of its servers answers".into()))?;

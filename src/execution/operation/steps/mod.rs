@@ -47,19 +47,19 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use backup::{SNAPSHOT_TIMEOUT, new_snapshot_id};
-pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
+pub(crate) use certificates::{STAGED_ANCHORS, STAGED_NODE};
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::{Action, Endpoint, HostAction, Plan, Step};
 use futures::StreamExt;
 pub(super) use guard::Guard;
-pub use host::StepError;
+pub(crate) use host::StepError;
 pub(crate) use layout::ask_layout;
 use parking_lot::Mutex;
 pub(super) use server_names::check_server_names;
 use servers::Servers;
-pub use service::{read_log as log, stop as stop_service};
+pub(crate) use service::{read_log as log, stop as stop_service};
 pub(crate) use trial_restore::trial_restore;
 
 use super::journal::Journal;
@@ -71,7 +71,7 @@ use crate::ui::Progress;
 const CONCURRENT_HOSTS_MAX: usize = 16;
 
 /// The context for carrying out a plan.
-pub struct Execution<'a> {
+pub(crate) struct Execution<'a> {
     pub plan: &'a Plan,
     pub guard: &'a Guard<'a>,
     pub inventory: &'a Inventory,
@@ -84,7 +84,7 @@ pub struct Execution<'a> {
 
 /// The outcome of executing a plan.
 #[derive(Debug, Default)]
-pub struct Report {
+pub(crate) struct Report {
     /// The numbers of the completed steps, including steps completed in earlier attempts.
     pub done: BTreeSet<u32>,
     pub failures: Vec<Failure>,
@@ -93,18 +93,18 @@ pub struct Report {
 }
 
 #[derive(Debug)]
-pub struct Failure {
+pub(crate) struct Failure {
     pub step: Step,
     pub error: StepError,
 }
 
 impl Report {
-    pub fn is_complete(&self, plan: &Plan) -> bool {
+    pub(crate) fn is_complete(&self, plan: &Plan) -> bool {
         self.failures.is_empty() && self.done.len() == plan.steps.len()
     }
 
     /// Returns the number of completed steps on a host, and the number of all its steps.
-    pub fn progress_on(&self, plan: &Plan, host: &HostAddress) -> (u64, u64) {
+    pub(crate) fn progress_on(&self, plan: &Plan, host: &HostAddress) -> (u64, u64) {
         let steps = plan.steps.iter().filter(|step| step.host == *host);
         let done = steps.clone().filter(|step| self.done.contains(&step.number));
         (done.count() as u64, steps.count() as u64)
@@ -113,7 +113,7 @@ impl Report {
 
 impl Execution<'_> {
     /// Runs the steps that are not in `done`, and records each result in the journal.
-    pub async fn run(&self, journal: Journal, done: BTreeSet<u32>) -> Report {
+    pub(crate) async fn run(&self, journal: Journal, done: BTreeSet<u32>) -> Report {
         let state = State {
             plan_digest: self.plan.digest(),
             journal,

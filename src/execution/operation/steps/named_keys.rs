@@ -15,21 +15,21 @@ pub(super) struct NamedKeys {
 }
 
 impl NamedKeys {
-    pub fn add(&mut self, namespace: &Namespace, key: &Blob) {
+    pub(crate) fn add(&mut self, namespace: &Namespace, key: &Blob) {
         self.keys += 1;
         if self.first_names.len() < NAMED_MAX {
             self.first_names.push(format!("{} in {namespace}", quoted(&key.to_bytes().unwrap_or_default())));
         }
     }
 
-    pub fn list(&self) -> String {
+    pub(crate) fn list(&self) -> String {
         let more = if self.keys > self.first_names.len() { ", …" } else { "" };
         format!("{}: {}{more}", count(self.keys, "key"), self.first_names.join(", "))
     }
 
     /// Extends the reason for which an undo has failed after it deleted these keys. An earlier attempt may
     /// have deleted keys too.
-    pub fn explain(&self, reason: &str, backup: &str) -> String {
+    pub(crate) fn explain(&self, reason: &str, backup: &str) -> String {
         let deleted = if self.keys == 0 {
             String::new()
         } else {

@@ -37,14 +37,18 @@ struct KeyWork<'r> {
 }
 
 impl<'s, 'a> Replacer<'s, 'a> {
-    pub fn new(servers: &'s Servers<'a>, wanted: &'s LiveRestoration, versions: &'s SavedVersions) -> Self {
+    pub(crate) fn new(
+        servers: &'s Servers<'a>,
+        wanted: &'s LiveRestoration,
+        versions: &'s SavedVersions,
+    ) -> Self {
         let importer = BatchImporter::new(servers, wanted.from.records).beside_applications();
         Replacer { servers, wanted, versions, importer, changed: NamedKeys::default() }
     }
 
     /// Restores each key that an earlier attempt has not finished. It skips a key that has changed since the
     /// undo backup saved it, and returns the skipped keys.
-    pub async fn run(mut self, mut batches: Batches<'_>) -> Result<NamedKeys, StepError> {
+    pub(crate) async fn run(mut self, mut batches: Batches<'_>) -> Result<NamedKeys, StepError> {
         let (mut numbers, mut next) = (KeyNumbers::default(), batches.next_batch()?);
         while let Some((namespace, records)) = next {
             next = batches.next_batch()?;

@@ -100,7 +100,7 @@ impl Revocations {
 impl Execution<'_> {
     /// Saves the revocations beside the authority, because `destroy` cannot read them from a stopped cluster.
     /// Returns a warning for each cluster in which a server has not applied the plan's revocations.
-    pub async fn finish_revocations(&self) -> Vec<String> {
+    pub(crate) async fn finish_revocations(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for (cluster, revoked) in revocations(self.plan) {
             let servers = self.servers(&[]);

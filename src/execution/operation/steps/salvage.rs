@@ -42,7 +42,7 @@ fn temporary_key(authority_dir: &Path, operation: &str) -> PathBuf {
 
 impl Execution<'_> {
     /// Returns the losses of a complete recovery that its plan could not foresee.
-    pub fn salvage_warnings(&self) -> Vec<String> {
+    pub(crate) fn salvage_warnings(&self) -> Vec<String> {
         let manifest = self.plan.steps.iter().find_map(|step| match &step.action {
             Action::Cluster { action, .. } => salvaged_manifest(action),
             _ => None,
@@ -51,7 +51,7 @@ impl Execution<'_> {
     }
 
     /// Removes the temporary key of a complete operation, if it has one. Returns a warning if that fails.
-    pub fn remove_temporary_key(&self) -> Option<String> {
+    pub(crate) fn remove_temporary_key(&self) -> Option<String> {
         let file = temporary_key(self.authority_dir, &self.plan.operation);
         let error = std::fs::remove_file(&file).err().filter(|_| file.exists())?;
         Some(format!("cannot remove {}: {error}; delete it, because it can read the backup", file.display()))
@@ -64,7 +64,7 @@ impl Servers<'_> {
     ///
     /// `action` is a [`ClusterAction::Salvage`]. `encrypt_to` lists the public keys of the recipients, and is
     /// empty for a backup that is not encrypted.
-    pub async fn salvage(
+    pub(crate) async fn salvage(
         &self,
         action: &ClusterAction,
         encrypt_to: &[String],
@@ -264,7 +264,7 @@ impl Servers<'_> {
     }
 
     /// Restores the salvaged backup. Refuses a backup that another operation wrote.
-    pub async fn restore_salvaged(&self, directory: &str, operation: &str) -> Result<(), StepError> {
+    pub(crate) async fn restore_salvaged(&self, directory: &str, operation: &str) -> Result<(), StepError> {
         let mut backup = Backup::open(&parse_location(directory)?)?;
         if backup.manifest.operation != operation {
             return Err(StepError::Illegal("another backup has replaced the backup of this recovery".into()));

@@ -40,14 +40,14 @@ pub(super) enum KeyState {
 }
 
 impl KeyState {
-    pub const ABSENT: KeyState = KeyState::saved_or_absent(0);
+    pub(crate) const ABSENT: KeyState = KeyState::saved_or_absent(0);
 
-    pub const fn saved_or_absent(version: u64) -> KeyState {
+    pub(crate) const fn saved_or_absent(version: u64) -> KeyState {
         KeyState::Saved { version, vanishes_at_ms: 0 }
     }
 
     /// Returns whether the restore may replace the key at this version, which is 0 for an absent key.
-    pub fn allows(self, present: u64) -> bool {
+    pub(crate) fn allows(self, present: u64) -> bool {
         match self {
             KeyState::Saved { version, vanishes_at_ms } => {
                 present == version || (present == 0 && vanishes_at_ms <= now_ms() + CLOCK_DIFFERENCE_MS)
@@ -57,7 +57,7 @@ impl KeyState {
         }
     }
 
-    pub fn is_saved(self) -> bool {
+    pub(crate) fn is_saved(self) -> bool {
         matches!(self, KeyState::Saved { .. })
     }
 }
@@ -72,7 +72,7 @@ impl SavedVersions {
         journal_dir_for(servers.authority_dir).join(format!("{}.versions", servers.operation))
     }
 
-    pub fn create(servers: &Servers<'_>) -> Result<SavedVersions, StepError> {
+    pub(crate) fn create(servers: &Servers<'_>) -> Result<SavedVersions, StepError> {
         let path = SavedVersions::path(servers);
         let file = durable_file::create_new(&path, PRIVATE_MODE).map_err(|error| failure(&path, &error))?;
         Ok(SavedVersions { path, file })
@@ -80,7 +80,7 @@ impl SavedVersions {
 
     /// Opens the file for an attempt. An application may have written to a key that an earlier attempt has
     /// left incomplete, so such a key is now replaced only while it is absent.
-    pub fn open(servers: &Servers<'_>) -> Result<SavedVersions, StepError> {
+    pub(crate) fn open(servers: &Servers<'_>) -> Result<SavedVersions, StepError> {
         let path = SavedVersions::path(servers);
         let file = OpenOptions::new().read(true).write(true).open(&path);
         let versions = SavedVersions { file: file.map_err(|error| failure(&path, &error))?, path };
@@ -96,7 +96,7 @@ impl SavedVersions {
     }
 
     /// Returns the states of `count` keys, beginning with the key of the number `first`.
-    pub fn read(&self, first: u64, count: usize) -> Result<Vec<KeyState>, StepError> {
+    pub(crate) fn read(&self, first: u64, count: usize) -> Result<Vec<KeyState>, StepError> {
         let mut bytes = vec![0; KEY_BYTES * count];
         self.file
             .read_exact_at(&mut bytes, KEY_BYTES as u64 * first)
@@ -109,7 +109,7 @@ impl SavedVersions {
         Ok(bytes.as_chunks().0.as_chunks().0.iter().map(state).collect())
     }
 
-    pub fn write(&self, first: u64, states: &[KeyState]) -> Result<(), StepError> {
+    pub(crate) fn write(&self, first: u64, states: &[KeyState]) -> Result<(), StepError> {
         let numbers = |state: &KeyState| match *state {
             KeyState::Saved { version, vanishes_at_ms } => [version, vanishes_at_ms],
             KeyState::Begun => [BEGUN, 0],
@@ -119,13 +119,13 @@ impl SavedVersions {
         self.file.write_all_at(&bytes, KEY_BYTES as u64 * first).map_err(|error| failure(&self.path, &error))
     }
 
-    pub fn sync(&self) -> Result<(), StepError> {
+    pub(crate) fn sync(&self) -> Result<(), StepError> {
         let synced = self.file.sync_all().and_then(|()| durable_file::sync_directory_of(&self.path));
         synced.map_err(|error| failure(&self.path, &error))
     }
 
     /// A file that remains does no harm.
-    pub fn remove(self) {
+    pub(crate) fn remove(self) {
         let _ = std::fs::remove_file(self.path);
     }
 }
@@ -145,7 +145,7 @@ pub(super) struct KeyNumbers {
 impl KeyNumbers {
     /// Groups a batch by key, and returns the number of the first group's key. That key may have begun in an
     /// earlier batch.
-    pub fn group<'r>(
+    pub(crate) fn group<'r>(
         &mut self,
         namespace: &Namespace,
         records: &'r [ExportedRecord],
@@ -160,7 +160,7 @@ impl KeyNumbers {
     }
 
     /// Returns whether the record belongs to the last key so far.
-    pub fn is_last(&self, namespace: &Namespace, record: &ExportedRecord) -> bool {
+    pub(crate) fn is_last(&self, namespace: &Namespace, record: &ExportedRecord) -> bool {
         self.previous.as_ref().is_some_and(|(name, key)| name == namespace && *key == record.key)
     }
 }

@@ -18,7 +18,7 @@ use crate::hosts::world::names;
 
 /// Refuses the plan if a host cannot resolve a new server's name, or if a new server's host cannot resolve
 /// the name of another server. `edited` is the inventory that the plan saves before its first step, if any.
-pub async fn check_server_names(
+pub(crate) async fn check_server_names(
     session: &Session,
     plan: &Plan,
     edited: Option<&Inventory>,

@@ -17,7 +17,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const CHANGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The servers of a cluster action, with the context that its execution needs.
-pub struct Servers<'a> {
+pub(crate) struct Servers<'a> {
     /// The plan's operation id.
     pub operation: &'a str,
     pub endpoints: &'a [Endpoint],
@@ -48,7 +48,7 @@ pub(super) enum Proposal {
 }
 
 impl Proposal {
-    pub fn of(reply: Result<ControlReply, WorldError>) -> Proposal {
+    pub(crate) fn of(reply: Result<ControlReply, WorldError>) -> Proposal {
         let cause = reply.as_ref().ok().and_then(ControlReply::cause);
         match reply {
             Ok(ControlReply::Error { message, is_outcome_unknown: may_apply, .. }) => match cause {
@@ -64,7 +64,7 @@ impl Proposal {
 }
 
 impl Servers<'_> {
-    pub async fn request(
+    pub(crate) async fn request(
         &self,
         endpoint: &Endpoint,
         request: &ControlRequest,
@@ -73,7 +73,7 @@ impl Servers<'_> {
         self.client(endpoint).await?.ask(request, limit).await
     }
 
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         endpoint: &Endpoint,
         call: &Call,
@@ -83,11 +83,11 @@ impl Servers<'_> {
     }
 
     /// Returns `None` if the server does not answer.
-    pub async fn status_of(&self, endpoint: &Endpoint, is_brief: bool) -> Option<Box<NodeStatus>> {
+    pub(crate) async fn status_of(&self, endpoint: &Endpoint, is_brief: bool) -> Option<Box<NodeStatus>> {
         self.client(endpoint).await.ok()?.status(is_brief, ANSWER_TIMEOUT).await
     }
 
-    pub async fn client(&self, endpoint: &Endpoint) -> Result<ControlClient, WorldError> {
+    pub(crate) async fn client(&self, endpoint: &Endpoint) -> Result<ControlClient, WorldError> {
         let gone = || no_daemon(&endpoint.host, &endpoint.dir, "the host is no longer in the inventory");
         let entry = self.inventory.host(&endpoint.host).ok_or_else(gone)?;
         self.world.host(&endpoint.host, &entry).await?.control(&endpoint.dir).await

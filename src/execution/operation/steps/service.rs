@@ -20,9 +20,9 @@ use crate::hosts::world::{Host, Input, STEP_LIMIT, Script, WorldError};
 /// 60 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// The exit status of [`START`] and [`STOP`] if they succeeded but the effect will not survive a reboot.
-pub const STATUS_UNTIL_REBOOT: i32 = 68;
+pub(crate) const STATUS_UNTIL_REBOOT: i32 = 68;
 /// The number of log lines shown after a failure.
-pub const LAST_LINES: u32 = 12;
+pub(crate) const LAST_LINES: u32 = 12;
 
 /// Includes a script after the helpers in `systemd.sh`.
 macro_rules! with_systemd {
@@ -59,11 +59,11 @@ fn unit_of(dir: &str) -> String {
     format!("dkcd@{}.service", node_name(dir))
 }
 
-pub fn node_name(dir: &str) -> &str {
+pub(crate) fn node_name(dir: &str) -> &str {
     dir.rsplit('/').next().unwrap_or(dir)
 }
 
-pub async fn install(
+pub(crate) async fn install(
     host: &Host,
     manager: ServiceManager,
     unit: &str,
@@ -76,20 +76,24 @@ pub async fn install(
     host.must(script).await.map(drop)
 }
 
-pub async fn start(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
+pub(crate) async fn start(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
     host.must(Script::new("start", START, &[manager_name(manager), dir, &unit_of(dir)], STEP_LIMIT))
         .await
         .map(drop)
 }
 
-pub async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
+pub(crate) async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
     host.must(Script::new("stop", STOP, &[manager_name(manager), dir, &unit_of(dir)], STOP_TIMEOUT))
         .await
         .map(drop)
 }
 
 /// Returns whether the node's unit may have changed since its daemon started.
-pub async fn has_newer_unit(host: &Host, manager: ServiceManager, dir: &str) -> Result<bool, WorldError> {
+pub(crate) async fn has_newer_unit(
+    host: &Host,
+    manager: ServiceManager,
+    dir: &str,
+) -> Result<bool, WorldError> {
     if matches!(manager, ServiceManager::Cron | ServiceManager::Supervise) {
         return Ok(false);
     }
@@ -100,7 +104,7 @@ pub async fn has_newer_unit(host: &Host, manager: ServiceManager, dir: &str) -> 
 }
 
 /// Stops the node and removes its service. Its directory stays.
-pub async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
+pub(crate) async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
     stop(host, manager, dir).await?;
     host.must(Script::new("remove service", REMOVE, &[manager_name(manager), dir, &unit_of(dir)], STEP_LIMIT))
         .await
@@ -108,7 +112,7 @@ pub async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum NodeState {
+pub(crate) enum NodeState {
     Running,
     /// The node's start is delayed, by a `before_start_*` parameter, by systemd or by loading its data. The
     /// text names the cause.
@@ -116,7 +120,7 @@ pub enum NodeState {
     Stopped(String),
 }
 
-pub async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
+pub(crate) async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
     let arguments = [dir, &unit_of(dir)];
     let script = Script::new("look", STATE, &arguments, STEP_LIMIT);
     let output = host.must(script).await?.text().trim().to_owned();
@@ -129,7 +133,12 @@ pub async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
 
 /// Returns the last lines of a node's log, and the log's location. An unreadable log gives no lines instead
 /// of an error, because it is read only after another failure.
-pub async fn log(host: &Host, manager: ServiceManager, dir: &str, lines: u32) -> (Vec<String>, String) {
+pub(crate) async fn log(
+    host: &Host,
+    manager: ServiceManager,
+    dir: &str,
+    lines: u32,
+) -> (Vec<String>, String) {
     let (tail, place) = read_log(host, dir, lines).await;
     match (manager, tail.is_empty()) {
         (ServiceManager::Cron | ServiceManager::Supervise, true) => {
@@ -139,7 +148,7 @@ pub async fn log(host: &Host, manager: ServiceManager, dir: &str, lines: u32) ->
     }
 }
 
-pub async fn read_log(host: &Host, dir: &str, lines: u32) -> (Vec<String>, String) {
+pub(crate) async fn read_log(host: &Host, dir: &str, lines: u32) -> (Vec<String>, String) {
     let (unit, lines) = (unit_of(dir), lines.to_string());
     let arguments = [dir, unit.as_str(), lines.as_str()];
     let script = Script::new("read log", LOG, &arguments, STEP_LIMIT);

@@ -26,7 +26,7 @@ const STUCK_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 impl Servers<'_> {
-    pub async fn become_standby(
+    pub(crate) async fn become_standby(
         &self,
         cluster: &ClusterName,
         (primary, endpoints): (&ClusterName, &[Endpoint]),
@@ -74,12 +74,12 @@ impl Servers<'_> {
     }
 
     /// Gives the cluster an order, and waits for its outcome.
-    pub async fn order(&self, order: Order) -> Result<(), StepError> {
+    pub(crate) async fn order(&self, order: Order) -> Result<(), StepError> {
         self.send_numbered_order(new_snapshot_id(), order).await
     }
 
     /// Runs a planned promotion. Ctrl-C cancels it, and the servers end it if the heartbeats stop.
-    pub async fn promote(&self) -> Result<(), StepError> {
+    pub(crate) async fn promote(&self) -> Result<(), StepError> {
         let number = new_snapshot_id();
         // Each server has a loop of its own, so that a silent server does not delay the other heartbeats.
         let heartbeats = self.endpoints.iter().map(|endpoint| async move {
@@ -140,7 +140,7 @@ impl Servers<'_> {
         Ok(())
     }
 
-    pub async fn wait_standby(&self) -> Result<(), StepError> {
+    pub(crate) async fn wait_standby(&self) -> Result<(), StepError> {
         self.poll_role(|status| match (status.role, &status.trouble, status.copied_percent) {
             (ClusterRole::Standby, None, None) => Ok(()),
             (ClusterRole::Standby, None, Some(percent)) => {

@@ -12,7 +12,7 @@ const COUNTING_COMMANDS: [&[u8]; 5] = [b"DEL", b"HDEL", b"SADD", b"SREM", b"RENA
 /// Returns whether the request can change data, the ring or a node.
 ///
 /// Do not add a wildcard arm. After a new request, an error could wrongly say that nothing changed.
-pub fn is_write(request: &ControlRequest) -> bool {
+pub(crate) fn is_write(request: &ControlRequest) -> bool {
     use ControlRequest::*;
     match request {
         Data(DataRequest::Command(command)) => matches!(command, Command::Write(_)),
@@ -79,7 +79,7 @@ fn is_redis_write(args: &[Bytes]) -> bool {
 }
 
 /// Returns whether the reply proves that a write has changed nothing.
-pub fn had_no_effect(request: &ControlRequest, reply: &ControlReply) -> bool {
+pub(crate) fn had_no_effect(request: &ControlRequest, reply: &ControlReply) -> bool {
     match (request, reply) {
         // These requests consist of many writes, and an error may follow some that succeeded.
         (

@@ -13,7 +13,7 @@ const SECRET_NAME_PARTS: [&str; 5] = ["pass", "pwd", "auth", "secret", "token"];
 
 /// Returns the indexes of the words that may be secrets. `subject` is the command's first positional value,
 /// which may follow a flag, as in `data user set --password shop`.
-pub fn indexes(words: &[String], subject: Option<&str>) -> Vec<usize> {
+pub(crate) fn indexes(words: &[String], subject: Option<&str>) -> Vec<usize> {
     let is_secret = |at: &usize| {
         let (before, word) = (at.checked_sub(1).map_or("", |at| words[at].as_str()), words[*at].as_str());
         let (name, value) = word.split_once('=').unwrap_or_default();

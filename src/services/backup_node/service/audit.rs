@@ -17,7 +17,7 @@ use crate::ui::Ui;
 const DAY_MS: u64 = 86_400_000;
 
 #[derive(Serialize, Deserialize)]
-pub struct Request {
+pub(crate) struct Request {
     pub place: String,
     pub cluster: ClusterName,
     pub cluster_id: ClusterId,
@@ -28,7 +28,7 @@ pub struct Request {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     /// The time of the newest loss, and a description of all.
     pub losses: Option<(u64, String)>,
     pub lacks_newest_backup: bool,
@@ -37,7 +37,7 @@ pub struct Verdict {
 }
 
 impl Request {
-    pub fn run(&self, now_ms: u64) -> Result<Verdict, String> {
+    pub(crate) fn run(&self, now_ms: u64) -> Result<Verdict, String> {
         let place = BackupLocation::parse(&self.place)?;
         let unusable = |error: std::io::Error| format!("cannot use {}: {error}", self.ledger.display());
         let mut ledger = Ledger::load(&self.ledger).map_err(unusable)?;

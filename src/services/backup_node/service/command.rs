@@ -18,27 +18,27 @@ const ERROR_MAX_CHARS: usize = 500;
 
 /// The fields of `CommandError::json` that explain a failure.
 #[derive(Deserialize)]
-pub struct Failure {
+pub(crate) struct Failure {
     id: String,
     what: String,
     cause: Vec<String>,
 }
 
 impl Failure {
-    pub fn new(what: impl ToString) -> Failure {
+    pub(crate) fn new(what: impl ToString) -> Failure {
         Failure { id: String::new(), what: what.to_string(), cause: Vec::new() }
     }
 
-    pub fn is(&self, code: &Code) -> bool {
+    pub(crate) fn is(&self, code: &Code) -> bool {
         self.id == code.to_string()
     }
 
-    pub fn has_cause(&self, wanted: &Cause) -> bool {
+    pub(crate) fn has_cause(&self, wanted: &Cause) -> bool {
         self.cause.iter().any(|cause| Cause::quoted_in(cause) == *wanted)
     }
 
     /// Returns the error as one short line.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let text = [std::slice::from_ref(&self.what), &self.cause[..]].concat().join(": ");
         text.replace(char::is_control, " ").chars().take(ERROR_MAX_CHARS).collect()
     }
@@ -51,7 +51,7 @@ impl From<io::Error> for Failure {
 }
 
 /// Returns a command of the shell with output in JSON. It inherits the variable that names the node.
-pub fn shell(words: &[&str]) -> io::Result<Command> {
+pub(crate) fn shell(words: &[&str]) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     // Under the name `dkcd`, the program would be the daemon.
     command.arg0("dkc").args(words).args(["-o", "json"]);
@@ -65,7 +65,7 @@ pub fn shell(words: &[&str]) -> io::Result<Command> {
 /// Runs a command from [`shell`], and returns its output. Its messages are logged if it has a `label`.
 ///
 /// It never returns while the service stops, so an interrupted command is not recorded as a failure.
-pub async fn run(
+pub(crate) async fn run(
     node: &Node,
     command: Command,
     label: Option<&str>,

@@ -39,7 +39,7 @@ const TEST_KEY_FILE: &str = "test-key.txt";
 const TEST_DIR: &str = "test";
 
 /// Runs each task when it is due.
-pub async fn run(node: &Node) {
+pub(crate) async fn run(node: &Node) {
     if node.settings.test_every_s.is_none() {
         let _ = fs::remove_file(node.path(TEST_KEY_FILE));
         let _ = fs::remove_dir_all(node.path(TEST_DIR));
@@ -187,7 +187,7 @@ async fn test(node: &Node, name: String) -> Result<Outcome, Failure> {
 }
 
 /// Keeps `backup follow` running. It waits for the first backup, so that its base is only an increment.
-pub async fn follow(node: &Node) {
+pub(crate) async fn follow(node: &Node) {
     if !node.settings.is_continuous {
         return;
     }

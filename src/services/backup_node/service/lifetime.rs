@@ -15,7 +15,7 @@ use nix::unistd::{Pid, setpgid};
 const LOCK_FILE: &str = "service.lock";
 
 /// Waits until the previous service has ended, and starts the guard. Call it before any thread starts.
-pub fn begin(state_dir: &Path) -> io::Result<()> {
+pub(crate) fn begin(state_dir: &Path) -> io::Result<()> {
     // The slave blocks the signals to stop, and its children inherit that.
     SigSet::all().thread_unblock()?;
     setpgid(Pid::this(), Pid::this())?;
@@ -31,11 +31,11 @@ pub fn begin(state_dir: &Path) -> io::Result<()> {
 }
 
 /// Waits until the slave has closed this process's standard input, or has died.
-pub async fn until_dismissed() {
+pub(crate) async fn until_dismissed() {
     let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
 }
 
 /// Sends SIGTERM to the service's process group, including the service itself.
-pub fn terminate_group() {
+pub(crate) fn terminate_group() {
     let _ = killpg(Pid::this(), Signal::SIGTERM);
 }

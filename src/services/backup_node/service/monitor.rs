@@ -45,7 +45,7 @@ struct Ring {
     consumers: Vec<ConsumerStatus>,
 }
 
-pub async fn run(node: &Node) {
+pub(crate) async fn run(node: &Node) {
     let seen_at = Cell::new(None);
     tokio::join!(check(node, &seen_at), post(node), beat(node, &seen_at));
 }

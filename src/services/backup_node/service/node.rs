@@ -19,7 +19,7 @@ use crate::ui::Ui;
 
 const STATE_MODE: u32 = 0o600;
 
-pub struct Node {
+pub(crate) struct Node {
     pub dir: PathBuf,
     pub cluster: ClusterName,
     pub cluster_id: ClusterId,
@@ -41,7 +41,7 @@ fn read(dir: &Path, file: &str) -> io::Result<String> {
 }
 
 impl Node {
-    pub fn load(dir: PathBuf, ui: Ui) -> io::Result<Node> {
+    pub(crate) fn load(dir: PathBuf, ui: Ui) -> io::Result<Node> {
         let text = read(&dir, layout::CONFIG)?;
         let file = NodeConfig::parse(&text, layout::CONFIG);
         let config = file.map_err(|error| io::Error::other(error.to_string()))?;
@@ -85,20 +85,20 @@ impl Node {
     }
 
     /// Returns a path in the service's own directory.
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.join(STATE_DIR).join(name)
     }
 
-    pub fn proxy(&self) -> Option<&str> {
+    pub(crate) fn proxy(&self) -> Option<&str> {
         self.secrets.environment.get(PROXY_VARIABLE).map(String::as_str)
     }
 
-    pub fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         self.state.borrow().clone()
     }
 
     /// Changes the state, and saves it.
-    pub fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let before = self.state();
         let result = change(&mut self.state.borrow_mut());
         self.state.borrow_mut().publish();

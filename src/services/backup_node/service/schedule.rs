@@ -17,14 +17,14 @@ const TEST_RETRY_PAUSE_MAX: Duration = Duration::from_secs(6 * 3_600);
 
 /// The jobs that run one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Task {
+pub(crate) enum Task {
     Backup,
     Audit,
     Prune,
     Test,
 }
 
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The task has succeeded, and has made or tested this backup.
     Done(Option<String>),
     /// Another backup was in the way, which is no failure.
@@ -36,7 +36,7 @@ pub enum Outcome {
 
 /// A full backup and the increments that follow it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct Chain {
+pub(crate) struct Chain {
     began_ms: u64,
     backups: u32,
 }
@@ -49,7 +49,7 @@ struct Failures {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     /// Whether the node has ever made a backup in this place.
     pub has_backup: bool,
     /// It is `None` if no backup can be built on or is worth a test.
@@ -74,7 +74,7 @@ fn end_ms(began_ms: Option<u64>, interval_s: u64, now_ms: u64) -> u64 {
 }
 
 impl Schedule {
-    pub fn job<'a>(&'a mut self, task: Task, report: &'a mut Report) -> &'a mut Job {
+    pub(crate) fn job<'a>(&'a mut self, task: Task, report: &'a mut Report) -> &'a mut Job {
         match task {
             Task::Backup => &mut report.backup,
             Task::Audit => &mut self.audit,
@@ -83,16 +83,16 @@ impl Schedule {
         }
     }
 
-    pub fn audit_at_once(&mut self) {
+    pub(crate) fn audit_at_once(&mut self) {
         self.audit_began_ms = None;
     }
 
-    pub fn make_full_backup_at_once(&mut self) {
+    pub(crate) fn make_full_backup_at_once(&mut self) {
         (self.chain, self.backup_began_ms) = (None, None);
     }
 
     /// Returns the task that has been due longest, so that none of them starves another.
-    pub fn next(&self, settings: &Settings, report: &Report, now_ms: u64) -> Option<Task> {
+    pub(crate) fn next(&self, settings: &Settings, report: &Report, now_ms: u64) -> Option<Task> {
         let due_ms = |task: Task| match task {
             Task::Backup => Some(end_ms(self.backup_began_ms, settings.every_s, now_ms)),
             Task::Audit => self.has_backup.then(|| end_ms(self.audit_began_ms, AUDIT_INTERVAL_S, now_ms)),
@@ -118,14 +118,21 @@ impl Schedule {
     }
 
     /// Returns whether a backup that begins at this time must be a full one.
-    pub fn needs_full(&self, at_ms: u64) -> bool {
+    pub(crate) fn needs_full(&self, at_ms: u64) -> bool {
         self.chain.is_none_or(|chain| {
             chain.backups >= CHAIN_BACKUPS_MAX || at_ms.abs_diff(chain.began_ms) >= CHAIN_SPAN_MAX_MS
         })
     }
 
     /// Records the end of an attempt, here and in the report.
-    pub fn record(&mut self, report: &mut Report, task: Task, outcome: Outcome, began_ms: u64, now_ms: u64) {
+    pub(crate) fn record(
+        &mut self,
+        report: &mut Report,
+        task: Task,
+        outcome: Outcome,
+        began_ms: u64,
+        now_ms: u64,
+    ) {
         let count = self.failures[task as usize].count.saturating_add(1);
         self.failures[task as usize] = Failures { count, last_ms: now_ms };
         let job = self.job(task, report);
@@ -171,7 +178,7 @@ pub(crate) mod tests {
 
     const DAY_S: u64 = 86_400;
 
-    pub fn settings() -> Settings {
+    pub(crate) fn settings() -> Settings {
         Settings {
             to: "/b".into(),
             encrypt_to: Vec::new(),

@@ -9,7 +9,7 @@ use crate::services::backup_node::watch::Alerts;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct State {
+pub(crate) struct State {
     #[serde(flatten)]
     pub report: Report,
     pub cluster_id: Option<ClusterId>,
@@ -25,7 +25,7 @@ pub struct State {
 /// The backup node's record of lost backups.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Losses {
+pub(crate) struct Losses {
     /// The time up to which an operator has accepted them.
     pub accepted_ms: u64,
     /// The time of the newest loss that an audit has found, and a description of all.
@@ -37,7 +37,7 @@ pub struct Losses {
 }
 
 impl Losses {
-    pub fn describe(&self) -> Option<String> {
+    pub(crate) fn describe(&self) -> Option<String> {
         let of_audit = self.of_audit.clone().filter(|(found_ms, _)| *found_ms > self.accepted_ms);
         let of_follower = || "its continuous backup has found missing or damaged files".to_owned();
         of_audit.map(|(_, text)| text).or((self.of_follower_ms > self.accepted_ms).then(of_follower))
@@ -46,12 +46,18 @@ impl Losses {
 
 impl State {
     /// Copies the results into the findings, which the slave serves.
-    pub fn publish(&mut self) {
+    pub(crate) fn publish(&mut self) {
         (self.findings.audit, self.findings.loss) = (self.schedule.audit.clone(), self.losses.describe());
     }
 
     /// Returns the state with which a service begins, given the files that it has read and their digest.
-    pub fn resumed(mut self, id: ClusterId, settings: &Settings, secrets: &Secrets, digest: String) -> State {
+    pub(crate) fn resumed(
+        mut self,
+        id: ClusterId,
+        settings: &Settings,
+        secrets: &Secrets,
+        digest: String,
+    ) -> State {
         let report = &mut self.report;
         for job in [&mut report.backup, &mut report.continuous, &mut report.prune, &mut report.test] {
             job.running_since_ms = None;

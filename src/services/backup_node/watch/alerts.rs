@@ -12,7 +12,7 @@ const SETTLE_MS: u64 = 12_000;
 const UNSENT_MAX: usize = 200;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Alert {
+pub(crate) struct Alert {
     /// The problem's id and severity. A change of the severity is thus a new alert.
     pub id: String,
     pub problem: Problem,
@@ -22,11 +22,11 @@ pub struct Alert {
 
 impl Alert {
     /// Returns a line such as `c0 No.2: refuses writes`.
-    pub fn summary(&self, cluster: &str) -> String {
+    pub(crate) fn summary(&self, cluster: &str) -> String {
         format!("{}: {}", format!("{cluster} {}", self.problem.subject).trim_end(), self.problem.what)
     }
 
-    pub fn line(&self, cluster: &str) -> String {
+    pub(crate) fn line(&self, cluster: &str) -> String {
         let summary = self.summary(cluster);
         match self.ended_ms {
             Some(_) => format!("[resolved] {summary}"),
@@ -44,24 +44,24 @@ struct Tracked {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Alerts {
+pub(crate) struct Alerts {
     tracked: BTreeMap<String, Tracked>,
     /// The new and resolved problems that the webhook has not accepted yet, oldest first.
     pub unsent: Vec<Alert>,
 }
 
 impl Alerts {
-    pub fn firing(&self) -> impl Iterator<Item = &Alert> {
+    pub(crate) fn firing(&self) -> impl Iterator<Item = &Alert> {
         self.tracked.values().filter(|tracked| tracked.is_firing).map(|tracked| &tracked.alert)
     }
 
     /// Returns whether a problem is present that has not lasted long enough to be posted.
-    pub fn has_new_problem(&self) -> bool {
+    pub(crate) fn has_new_problem(&self) -> bool {
         self.tracked.values().any(|tracked| !tracked.is_firing && tracked.absent_since_ms.is_none())
     }
 
     /// Restarts the delays, because nothing was observed while the node was down.
-    pub fn note_restart(&mut self) {
+    pub(crate) fn note_restart(&mut self) {
         self.tracked.retain(|_, tracked| {
             tracked.absent_since_ms = None;
             tracked.is_firing
@@ -69,7 +69,7 @@ impl Alerts {
     }
 
     /// Returns the same alerts without their descriptions and advice, for a webhook that has refused those.
-    pub fn without_details(&self) -> Alerts {
+    pub(crate) fn without_details(&self) -> Alerts {
         let mut brief = self.clone();
         for alert in brief.tracked.values_mut().map(|tracked| &mut tracked.alert).chain(&mut brief.unsent) {
             alert.problem.what = "the webhook has refused the description of this problem; see status".into();
@@ -79,14 +79,14 @@ impl Alerts {
     }
 
     /// Queues every firing problem that is not queued.
-    pub fn announce_again(&mut self) {
+    pub(crate) fn announce_again(&mut self) {
         let missing = self.firing().filter(|alert| self.unsent.iter().all(|queued| queued.id != alert.id));
         let missing: Vec<Alert> = missing.cloned().collect();
         self.unsent.extend(missing);
     }
 
     /// Takes the result of a check, and queues and returns the changes. An incomplete check resolves nothing.
-    pub fn observe(&mut self, problems: Vec<Problem>, is_complete: bool, now_ms: u64) -> Vec<Alert> {
+    pub(crate) fn observe(&mut self, problems: Vec<Problem>, is_complete: bool, now_ms: u64) -> Vec<Alert> {
         let with_id = |mut problem: Problem| {
             // The alert has its own times, and a duration would change the saved state at every check.
             let since_s = problem.since_s.take().filter(|_| problem.severity <= Severity::Weak);
@@ -138,7 +138,7 @@ impl Alerts {
 pub(super) mod tests {
     use super::*;
 
-    pub fn problem(what: &str) -> Problem {
+    pub(crate) fn problem(what: &str) -> Problem {
         Problem::new(Kind::NodeStopped, Severity::Weak, "No.2", what)
             .about(what.chars().take(5).collect::<String>())
             .advise("fix")

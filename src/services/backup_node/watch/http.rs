@@ -26,7 +26,7 @@ const IGNORED: [(&str, &str); 2] =
 const ANSWER_MAX_BYTES: u64 = 64;
 
 #[derive(Debug, PartialEq, derive_more::Display)]
-pub enum RequestError {
+pub(crate) enum RequestError {
     #[display("it answered with HTTP status {_0}")]
     Status(u16),
     /// The answer has a `Retry-After`.
@@ -37,13 +37,17 @@ pub enum RequestError {
 
 impl RequestError {
     /// Whether the receiver may object to the body, so that repeating it cannot help.
-    pub fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, RequestError::Status(status @ 400..500) if ![408, 429].contains(status))
     }
 }
 
 /// Posts a JSON body, or makes a GET request if there is none.
-pub async fn request(url: &str, proxy: Option<&str>, body: Option<String>) -> Result<(), RequestError> {
+pub(crate) async fn request(
+    url: &str,
+    proxy: Option<&str>,
+    body: Option<String>,
+) -> Result<(), RequestError> {
     let other = |reason: &str| RequestError::Other(reason.into());
     let uri: Uri = url.parse().map_err(|_| other(INVALID_URL))?;
     let proxy = proxy.map(Proxy::new).transpose().map_err(|_| other("the URL of the proxy is invalid"))?;

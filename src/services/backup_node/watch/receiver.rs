@@ -19,7 +19,7 @@ const PAGERDUTY_KEY_MAX_BYTES: usize = 255;
 const MATTERMOST_ID_LENGTH: usize = 26;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Chat {
+pub(crate) enum Chat {
     /// Any unknown receiver gets this form too.
     Slack,
     Discord,
@@ -29,14 +29,14 @@ pub enum Chat {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Receiver<'a> {
+pub(crate) enum Receiver<'a> {
     Chat(Chat),
     Alertmanager,
     PagerDuty { routing_key: &'a str },
 }
 
 impl<'a> Receiver<'a> {
-    pub fn of(url: &'a str) -> Receiver<'a> {
+    pub(crate) fn of(url: &'a str) -> Receiver<'a> {
         let (address, query) = url.split_once('?').unwrap_or((url, ""));
         let path = address.split('#').next().unwrap_or(address).trim_end_matches('/');
         match Vec::from_iter(path.split('/'))[..] {
@@ -58,7 +58,7 @@ impl<'a> Receiver<'a> {
     }
 
     /// Returns the URL to which a body goes. `url` is the configured one.
-    pub fn address(self, url: &str, body: &Value) -> String {
+    pub(crate) fn address(self, url: &str, body: &Value) -> String {
         let url = url.split('#').next().unwrap_or(url);
         match self {
             // Without `wait`, Discord answers before it has stored the message.
@@ -73,7 +73,7 @@ impl<'a> Receiver<'a> {
     }
 
     /// Returns the first message. For a pager it is an alert that has already ended, which wakes nobody.
-    pub fn greeting(self, cluster: &str, now_ms: u64) -> Value {
+    pub(crate) fn greeting(self, cluster: &str, now_ms: u64) -> Value {
         let text = format!("dkc watches the cluster {cluster}, and posts its problems here.");
         let time = to_the_second(now_ms.saturating_sub(60_000));
         match self {
@@ -89,7 +89,12 @@ impl<'a> Receiver<'a> {
     }
 
     /// Returns the next body, if there is anything to post, and how many of the unsent alerts it covers.
-    pub fn message(self, cluster: &str, alerts: &Alerts, is_repeat_due: bool) -> Option<(Value, usize)> {
+    pub(crate) fn message(
+        self,
+        cluster: &str,
+        alerts: &Alerts,
+        is_repeat_due: bool,
+    ) -> Option<(Value, usize)> {
         match self {
             Receiver::Chat(chat) => {
                 let mut lines =
@@ -117,7 +122,7 @@ impl<'a> Receiver<'a> {
 }
 
 /// Returns the URL at which a check of Healthchecks takes a failure, or `None` for any other heartbeat.
-pub fn failure_signal(heartbeat: &str) -> Option<String> {
+pub(crate) fn failure_signal(heartbeat: &str) -> Option<String> {
     let (address, query) = heartbeat.split_at(heartbeat.find('?').unwrap_or(heartbeat.len()));
     let address = address.trim_end_matches('/');
     let is_check = match Vec::from_iter(address.split('/'))[..] {

@@ -10,7 +10,7 @@ use super::{Anomaly, AnomalyKind, Status, Transaction};
 
 /// The reason why one transaction or step must precede another.
 #[derive(Clone, Copy)]
-pub enum Dependency {
+pub(crate) enum Dependency {
     WriteWrite { key: u32, value: u64, next: u64 },
     WriteRead { key: u32, value: u64 },
     ReadWrite { key: u32, value: u64 },
@@ -18,7 +18,7 @@ pub enum Dependency {
 }
 
 impl Dependency {
-    pub fn explain(self, first: &str, second: &str) -> String {
+    pub(crate) fn explain(self, first: &str, second: &str) -> String {
         match self {
             Dependency::WriteWrite { key, value, next } => {
                 format!("{first} appended {value} to key {key} before {second} appended {next}")
@@ -34,7 +34,7 @@ impl Dependency {
     }
 }
 
-pub struct Graph {
+pub(crate) struct Graph {
     /// The outgoing edges of each node.
     edges: Vec<Vec<(usize, Option<Dependency>)>>,
 }
@@ -42,7 +42,7 @@ pub struct Graph {
 impl Graph {
     /// Orders each committed transaction before all that began after its end. Each end is a junction that
     /// leads to the next end.
-    pub fn with_real_time_order(history: &[Transaction]) -> Graph {
+    pub(crate) fn with_real_time_order(history: &[Transaction]) -> Graph {
         let mut graph = Graph { edges: vec![Vec::new(); history.len()] };
         let mut committed: Vec<usize> =
             (0..history.len()).filter(|&index| history[index].status == Status::Committed).collect();
@@ -65,16 +65,16 @@ impl Graph {
         graph
     }
 
-    pub fn add_junction(&mut self) -> usize {
+    pub(crate) fn add_junction(&mut self) -> usize {
         self.edges.push(Vec::new());
         self.edges.len() - 1
     }
 
-    pub fn add_edge(&mut self, from: usize, to: usize, dependency: Option<Dependency>) {
+    pub(crate) fn add_edge(&mut self, from: usize, to: usize, dependency: Option<Dependency>) {
         self.edges[from].push((to, dependency));
     }
 
-    pub fn check_acyclic(&self) -> Result<(), Anomaly> {
+    pub(crate) fn check_acyclic(&self) -> Result<(), Anomaly> {
         let Some(mut from) = self.transaction_in_cycle() else { return Ok(()) };
         let (mut transactions, mut reasons) = (Vec::new(), Vec::new());
         for (to, dependency) in self.shortest_cycle(from) {

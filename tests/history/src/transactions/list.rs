@@ -6,24 +6,24 @@ use super::graph::{Dependency, Graph};
 use super::{Anomaly, AnomalyKind, Status, Step};
 
 #[derive(Clone, Copy)]
-pub struct StepId {
+pub(crate) struct StepId {
     pub transaction: usize,
     pub position: usize,
 }
 
 /// The steps of all transactions on one key.
-pub struct List<'a> {
+pub(crate) struct List<'a> {
     key: u32,
     appends: BTreeMap<u64, (StepId, Status)>,
     reads: Vec<(StepId, &'a [u64])>,
 }
 
 impl<'a> List<'a> {
-    pub fn new(key: u32) -> List<'a> {
+    pub(crate) fn new(key: u32) -> List<'a> {
         List { key, appends: BTreeMap::new(), reads: Vec::new() }
     }
 
-    pub fn record(&mut self, id: StepId, step: &'a Step, status: Status) {
+    pub(crate) fn record(&mut self, id: StepId, step: &'a Step, status: Status) {
         match step {
             Step::Append { key, value } => {
                 let earlier = self.appends.insert(*value, (id, status));
@@ -34,7 +34,7 @@ impl<'a> List<'a> {
         }
     }
 
-    pub fn add_dependencies(&self, graph: &mut Graph) -> Result<(), Anomaly> {
+    pub(crate) fn add_dependencies(&self, graph: &mut Graph) -> Result<(), Anomaly> {
         let Some(&(reader, longest)) = self.reads.iter().max_by_key(|(_, values)| values.len()) else {
             return Ok(());
         };

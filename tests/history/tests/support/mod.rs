@@ -1,5 +1,7 @@
 //! Random numbers for the tests that generate histories.
 
+#![allow(unreachable_pub, reason = "a test exports nothing")]
+
 /// A small pseudo-random number generator, so that a seed determines a history.
 pub struct HistoryRng(pub u64);
 impl HistoryRng {

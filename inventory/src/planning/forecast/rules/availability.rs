@@ -47,7 +47,7 @@ impl Impact {
 }
 
 /// Returns every impact line that this rule can write. A saved plan does not record which rule wrote a line.
-pub fn availability_lines(inventory: &Inventory) -> Vec<String> {
+pub(crate) fn availability_lines(inventory: &Inventory) -> Vec<String> {
     let clusters = inventory.clusters.iter();
     clusters
         .flat_map(|(name, cluster)| Impact::all(cluster.servers.len()).map(|impact| impact.line(name)))

@@ -13,7 +13,7 @@ use crate::planning::{ClusterAction, HostAction, Plan};
 use crate::wanted::model::NodeName;
 
 /// Returns whether the plan begins or ends a maintenance.
-pub fn is_maintenance(plan: &Plan) -> bool {
+pub(crate) fn is_maintenance(plan: &Plan) -> bool {
     plan.steps.iter().filter_map(|step| step.action.on_cluster()).any(|action| {
         matches!(action, ClusterAction::ChangeMembers { change: MemberChange::SetMaintenance { .. }, .. })
     })

@@ -59,7 +59,7 @@ pub enum ExportedContent {
 }
 
 /// A hash field's name, its value, and its expiry time in milliseconds since the Unix epoch.
-pub type ExpiringField = (Blob, Blob, Option<u64>);
+pub(crate) type ExpiringField = (Blob, Blob, Option<u64>);
 
 impl ExportedContent {
     /// Builds the content of a hash. `times` holds the expiry time of each field, in the order of `pairs`.
@@ -109,7 +109,7 @@ impl ExportedContent {
     }
 
     /// Builds the content of a stream from its parts.
-    pub fn of_stream(parts: &[StreamPart<bytes::Bytes>]) -> ExportedContent {
+    pub(crate) fn of_stream(parts: &[StreamPart<bytes::Bytes>]) -> ExportedContent {
         let Ok(parts) = parts
             .iter()
             .map(|part| part.spelled(|bytes| Ok::<_, std::convert::Infallible>(Blob::compact(bytes))))

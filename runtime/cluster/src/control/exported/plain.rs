@@ -7,7 +7,7 @@ use super::{Blob, ExportedContent, ExportedRecord};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct PlainRecord<'j> {
+pub(crate) struct PlainRecord<'j> {
     key: Blob,
     r#type: &'j str,
     value: Blob,
@@ -17,7 +17,7 @@ pub struct PlainRecord<'j> {
 }
 
 impl PlainRecord<'_> {
-    pub fn into_record(self) -> Option<ExportedRecord> {
+    pub(crate) fn into_record(self) -> Option<ExportedRecord> {
         let PlainRecord { key, r#type: "string", value, flags, expires_at_ms } = self else { return None };
         let (content, recache) = (ExportedContent::String(value), Default::default());
         Some(ExportedRecord { key, content, flags, expires_at_ms, continues: false, recache })

@@ -21,7 +21,7 @@ const ACCEPTS_ALL: AcceptPolicy = AcceptPolicy { data: true, leadership: true };
 /// No lease expires during a test.
 const ELECTION_MS: u64 = 3_600_000;
 
-pub struct Follower {
+pub(crate) struct Follower {
     pub group: Group,
     log: SharedLog,
     _storage: Storage,
@@ -29,7 +29,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    pub async fn open() -> Follower {
+    pub(crate) async fn open() -> Follower {
         let directory = tempfile::tempdir().unwrap();
         let options = LogOptions { segment_bytes: 1 << 20, ..LogOptions::default() };
         let log = SharedLog::open(&directory.path().join("log"), options).unwrap();
@@ -62,7 +62,7 @@ impl Follower {
     }
 
     /// Sends a whole log of blank entries with these terms.
-    pub async fn append(&self, vote: Vote, terms: &[u64], leader_commit: Option<LogId>) {
+    pub(crate) async fn append(&self, vote: Vote, terms: &[u64], leader_commit: Option<LogId>) {
         let entry =
             |(index, term): (u64, &u64)| Entry { log_id: log_id(*term, index), payload: Payload::Blank };
         let entries = (0..).zip(terms).map(entry).collect();
@@ -72,12 +72,12 @@ impl Follower {
         assert!(matches!(answer, Ok(Ok(_))));
     }
 
-    pub async fn committed(&self) -> Option<LogId> {
+    pub(crate) async fn committed(&self) -> Option<LogId> {
         self.group.raft.with_raft_state(|state| state.local_committed().copied()).await.unwrap()
     }
 
     /// Blocks the log's writer thread until the result is dropped.
-    pub async fn stall_log(&self) -> mpsc::Sender<()> {
+    pub(crate) async fn stall_log(&self) -> mpsc::Sender<()> {
         let ((resume, resumed), (stalled, is_stalled)) = (mpsc::channel(), oneshot::channel());
         let stall = move |_| {
             stalled.send(()).unwrap();

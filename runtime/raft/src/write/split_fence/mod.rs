@@ -20,7 +20,7 @@ use crate::machine::Machine;
 
 /// The state of a pending split, shared by a group and its proposer.
 #[derive(Default)]
-pub struct SplitFence {
+pub(crate) struct SplitFence {
     /// The first slot that moves to the child in the last split that this node has proposed.
     ///
     /// The value stays set, because a read of the state before the split may still wait for its confirmation.
@@ -33,7 +33,7 @@ pub struct SplitFence {
 }
 
 /// Allows one entry to contain runs on several slots.
-pub struct Permit<'a> {
+pub(crate) struct Permit<'a> {
     pub slots: RangeInclusive<SlotId>,
     _lock: RwLockReadGuard<'a, ()>,
 }
@@ -41,13 +41,13 @@ pub struct Permit<'a> {
 impl SplitFence {
     /// Stops granting permits, and waits until the entries that have one are answered. Call it before a split
     /// is proposed.
-    pub async fn close(&self, first_slot: SlotId) {
+    pub(crate) async fn close(&self, first_slot: SlotId) {
         *self.first_slot.lock() = Some(first_slot);
         drop(self.permits.write().await);
     }
 
     /// Returns a permit for the tablet's current slots, or `None` while a split is in progress.
-    pub fn permit(&self, machine: &Machine) -> Option<Permit<'_>> {
+    pub(crate) fn permit(&self, machine: &Machine) -> Option<Permit<'_>> {
         let lock = self.permits.try_read().ok()?;
         let splitting = *self.first_slot.lock();
         let slots = machine.slots()?;

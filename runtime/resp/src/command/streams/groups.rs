@@ -9,7 +9,7 @@ use crate::command::{ErrorMessage, SYNTAX, subcommands};
 /// The default `COUNT` of `XAUTOCLAIM`.
 const CLAIM_COUNT_DEFAULT: u64 = 100;
 
-pub fn set_id(args: &mut Args<'_>, is_new: bool) -> Result<GroupAct, ErrorMessage> {
+pub(crate) fn set_id(args: &mut Args<'_>, is_new: bool) -> Result<GroupAct, ErrorMessage> {
     let (id, mut entries_read, mut makes_stream) = (args.next()?, None, false);
     while args.left() > 0 {
         if is_new && args.takes("mkstream") {
@@ -49,7 +49,7 @@ fn parse_claim_head(args: &mut Args<'_>) -> Result<Box<Claim>, ErrorMessage> {
     }))
 }
 
-pub fn claim(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
+pub(crate) fn claim(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
     let mut claim = parse_claim_head(args)?;
     let ids: Vec<_> = args.all[args.at..].iter().map_while(|word| ids::exact(word).ok()).collect();
     args.at += ids.len();
@@ -77,7 +77,7 @@ pub fn claim(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
     Ok(GroupAct::Claim { claim, ids })
 }
 
-pub fn claim_from(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
+pub(crate) fn claim_from(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
     let (mut claim, start, mut count) =
         (parse_claim_head(args)?, ids::start(&args.next()?)?, CLAIM_COUNT_DEFAULT);
     while args.left() > 0 {
@@ -92,7 +92,7 @@ pub fn claim_from(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
     Ok(GroupAct::AutoClaim { claim, start, count })
 }
 
-pub fn pending(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
+pub(crate) fn pending(args: &mut Args<'_>) -> Result<GroupAct, ErrorMessage> {
     let idle_min_ms = if take_option(args, "idle") { args.integer()?.max(0) as u64 } else { 0 };
     let (start, end, count) = (args.next()?, args.next()?, args.integer()?.max(0) as u64);
     let range = Box::new(IdRange { start: ids::start(&start)?, end: ids::end(&end)?, count });

@@ -18,12 +18,12 @@ fn with_sequence(word: &[u8], missing: u64) -> Result<StreamId, ErrorMessage> {
     })
 }
 
-pub fn exact(word: &[u8]) -> Result<StreamId, ErrorMessage> {
+pub(crate) fn exact(word: &[u8]) -> Result<StreamId, ErrorMessage> {
     with_sequence(word, 0)
 }
 
 /// Parses an id, `-` or `+`. `missing` is the sequence number for an id that has none.
-pub fn bound(word: &[u8], missing: u64) -> Result<StreamId, ErrorMessage> {
+pub(crate) fn bound(word: &[u8], missing: u64) -> Result<StreamId, ErrorMessage> {
     match word {
         b"-" => Ok(StreamId::MIN),
         b"+" => Ok(StreamId::MAX),
@@ -31,17 +31,17 @@ pub fn bound(word: &[u8], missing: u64) -> Result<StreamId, ErrorMessage> {
     }
 }
 
-pub fn start(word: &[u8]) -> Result<StreamId, ErrorMessage> {
+pub(crate) fn start(word: &[u8]) -> Result<StreamId, ErrorMessage> {
     let Some(before) = word.strip_prefix(b"(") else { return bound(word, 0) };
     exact(before)?.next().ok_or("ERR invalid start ID for the interval".into())
 }
 
-pub fn end(word: &[u8]) -> Result<StreamId, ErrorMessage> {
+pub(crate) fn end(word: &[u8]) -> Result<StreamId, ErrorMessage> {
     let Some(exclusive) = word.strip_prefix(b"(") else { return bound(word, u64::MAX) };
     with_sequence(exclusive, u64::MAX)?.previous().ok_or("ERR invalid end ID for the interval".into())
 }
 
-pub fn new(word: &[u8]) -> Result<NewId, ErrorMessage> {
+pub(crate) fn new(word: &[u8]) -> Result<NewId, ErrorMessage> {
     Ok(match word {
         b"*" => NewId::Any,
         [ms @ .., b'-', b'*'] => NewId::Within(number(ms)?),

@@ -12,7 +12,7 @@ use super::subcommands::{bad_syntax, help};
 use super::{ErrorMessage, Parse, SYNTAX, arity_error, blocking_request, on_key, operation};
 
 #[rustfmt::skip]
-pub const ROWS: &[CommandInfo] = &group("stream", [
+pub(crate) const ROWS: &[CommandInfo] = &group("stream", [
     row("xack", -4, Writes, PerItem, Scripts, one(UPDATE), STREAM | FAST,
         |args| on_group(args, |args| all_ids(args).map(GroupAct::Acknowledge))),
     row("xackdel", -6, Writes, PerItem, ConditionalDeletes, one("RW update delete"), STREAM | FAST, |args| {

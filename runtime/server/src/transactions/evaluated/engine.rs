@@ -33,14 +33,14 @@ const REPEATED_MAX_BYTES: usize = 2048;
 const TIME_PER_COMMAND: Duration = Duration::from_millis(1);
 
 /// The end of an evaluation.
-pub enum Evaluation {
+pub(crate) enum Evaluation {
     Finished(Result<Value, ScriptAbort>, Box<Recording>),
     /// A script cannot be stopped, or the engine has panicked. This is the error for the client.
     Failed(Value),
     NoThread,
 }
 
-pub struct Engine {
+pub(crate) struct Engine {
     interpreters: SharedInterpreters,
     threads: [Arc<Semaphore>; 2],
     /// The namespaces of the scripts that could not be stopped. An entry is valid while its thread runs.
@@ -152,12 +152,12 @@ impl Drafts for Replay {
 }
 
 impl Engine {
-    pub fn new() -> Engine {
+    pub(crate) fn new() -> Engine {
         let threads = [(); 2].map(|()| Arc::new(Semaphore::new(THREADS_MAX)));
         Engine { interpreters: SharedInterpreters::default(), threads, abandoned: Mutex::default() }
     }
 
-    pub async fn evaluate(&self, transaction: &Transaction, recording: Recording) -> Evaluation {
+    pub(crate) async fn evaluate(&self, transaction: &Transaction, recording: Recording) -> Evaluation {
         let (request, evaluator) =
             (&transaction.operations, transaction.group.evaluator_with(&self.interpreters));
         let mut replay = Replay { recording, history: Vec::new(), position: 0, pending: None, runtime: None };

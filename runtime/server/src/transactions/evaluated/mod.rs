@@ -43,7 +43,7 @@ use crate::state::replicas::Replicas;
 const QUEUES: usize = 1024;
 
 /// The resources of all evaluations of a server.
-pub struct Evaluations {
+pub(crate) struct Evaluations {
     engine: Engine,
     replicas: Arc<Replicas>,
     /// Writes with the same first key would make each other's attempts fail, so they run one at a time.
@@ -62,11 +62,11 @@ struct Evaluated<'e> {
 }
 
 impl Evaluations {
-    pub fn new(replicas: Arc<Replicas>) -> Evaluations {
+    pub(crate) fn new(replicas: Arc<Replicas>) -> Evaluations {
         Evaluations { engine: Engine::new(), replicas, queues: (0..QUEUES).map(|_| Mutex::new(())).collect() }
     }
 
-    pub async fn run(&self, transaction: Transaction) -> Answer {
+    pub(crate) async fn run(&self, transaction: Transaction) -> Answer {
         let (history, used_keys) = (RetryState::new(&transaction), BTreeSet::new());
         let mut request =
             Evaluated { shared: self, transaction, history, used_keys, spare_time: OVERTIME_MAX };

@@ -31,16 +31,16 @@ const CONFIRMED_AT_ONCE: usize = 256;
 
 /// The tablet and the namespace of a draft or a part.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place(TabletId, Namespace);
+pub(crate) struct Place(TabletId, Namespace);
 
 impl Place {
-    pub fn of(placement: &Placement, key: &Key) -> Place {
+    pub(crate) fn of(placement: &Placement, key: &Key) -> Place {
         Place(placement.tablet_of(key), key.namespace.clone())
     }
 }
 
 /// The reason why an evaluation has no result.
-pub enum Interruption {
+pub(crate) enum Interruption {
     /// A draft is lost, or its keys have changed.
     Conflict,
     /// The tablet of this key has not answered in time.
@@ -71,7 +71,7 @@ struct Observation {
 }
 
 /// The calls of one attempt.
-pub struct Recording {
+pub(crate) struct Recording {
     router: Router,
     replicas: Arc<Replicas>,
     placement: Placement,
@@ -102,7 +102,7 @@ fn split_report(reply: Reply) -> Option<(Vec<Value>, DraftReport)> {
 }
 
 impl Recording {
-    pub fn new(
+    pub(crate) fn new(
         transaction: &Transaction,
         replicas: Arc<Replicas>,
         placement: Placement,
@@ -132,15 +132,15 @@ impl Recording {
     }
 
     /// Returns the size of the calls and their answers, which the tablets handle again at the commit.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.call_bytes + self.answer_bytes
     }
 
-    pub fn holds_locks(&self) -> bool {
+    pub(crate) fn holds_locks(&self) -> bool {
         !self.call.waits
     }
 
-    pub fn interrupt(&mut self, reason: Interruption) -> ScriptAbort {
+    pub(crate) fn interrupt(&mut self, reason: Interruption) -> ScriptAbort {
         self.interruption.get_or_insert(reason);
         ScriptAbort(String::new())
     }
@@ -171,7 +171,11 @@ impl Recording {
 
     /// Records writes that must succeed. Without locks, they wait for the next call to their tablet. If such
     /// a write then fails at the commit, the next attempt holds locks and finds the error.
-    pub async fn must_run(&mut self, namespace: &Namespace, calls: Vec<Call>) -> Result<(), ScriptAbort> {
+    pub(crate) async fn must_run(
+        &mut self,
+        namespace: &Namespace,
+        calls: Vec<Call>,
+    ) -> Result<(), ScriptAbort> {
         if self.holds_locks() {
             let answers = self.run(namespace, calls).await?;
             return answers.iter().find_map(Value::error_text).map(ScriptAbort).map_or(Ok(()), Err);
@@ -185,7 +189,11 @@ impl Recording {
     }
 
     /// Runs the calls in all their tablets at the same time.
-    pub async fn run(&mut self, namespace: &Namespace, calls: Vec<Call>) -> Result<Vec<Value>, ScriptAbort> {
+    pub(crate) async fn run(
+        &mut self,
+        namespace: &Namespace,
+        calls: Vec<Call>,
+    ) -> Result<Vec<Value>, ScriptAbort> {
         let places = self.admit(namespace, &calls).await?;
         let mut batches = BTreeMap::<&Place, Vec<usize>>::new();
         places.iter().enumerate().for_each(|(at, place)| batches.entry(place).or_default().push(at));
@@ -293,7 +301,7 @@ impl Recording {
         self.router.execute_all(vec![call]).await.remove(0)
     }
 
-    pub fn forget(&mut self, count: usize) {
+    pub(crate) fn forget(&mut self, count: usize) {
         let kept = self.calls.len().saturating_sub(count);
         self.calls.truncate(kept);
         // The last call of `run` has made at most one observation in each draft.
@@ -302,7 +310,7 @@ impl Recording {
     }
 
     /// Returns whether no key has changed since a call has read it. The evaluation must not have written.
-    pub async fn is_unchanged(&self) -> bool {
+    pub(crate) async fn is_unchanged(&self) -> bool {
         let mut by_keys = BTreeMap::<_, Vec<ReadStamp>>::new();
         self.observations.iter().for_each(|seen| by_keys.entry(&seen.keys).or_default().push(seen.stamp));
         let mut checks = Vec::new();
@@ -327,7 +335,7 @@ impl Recording {
     }
 
     /// Returns the deciding tablet's part and the other parts. `locked` has the keys of the attempt's locks.
-    pub fn into_parts(self, request: &Operations, locked: &[Key], check: &Check) -> (Part, Vec<Part>) {
+    pub(crate) fn into_parts(self, request: &Operations, locked: &[Key], check: &Check) -> (Part, Vec<Part>) {
         let place_of = |key: &Key| Place::of(&self.placement, key);
         let locks: BTreeMap<Place, &Key> = locked.iter().map(|key| (place_of(key), key)).collect();
         let new_part = |place: &Place, bytes: &Bytes| {

@@ -20,7 +20,7 @@ pub(crate) enum ReplySuppression {
 impl ReplySuppression {
     /// Applies `CLIENT REPLY`. `SKIP` suppresses two replies: the reply to `CLIENT REPLY SKIP` itself, which
     /// is not yet written, and the reply to the next command.
-    pub fn choose(&mut self, replies: Replies) {
+    pub(crate) fn choose(&mut self, replies: Replies) {
         *self = match replies {
             Replies::On => ReplySuppression::None,
             Replies::Skip if *self != ReplySuppression::All => ReplySuppression::Some(2),
@@ -29,7 +29,7 @@ impl ReplySuppression {
     }
 
     /// Applies the `CLIENT REPLY` commands of a transaction. `SKIP` affects the command after `EXEC`.
-    pub fn choose_queued(&mut self, modes: impl Iterator<Item = Replies>) {
+    pub(crate) fn choose_queued(&mut self, modes: impl Iterator<Item = Replies>) {
         let (mut is_off, mut skips_next) = (*self == ReplySuppression::All, false);
         for mode in modes {
             match mode {
@@ -46,14 +46,14 @@ impl ReplySuppression {
     }
 
     /// Turns replies back on for `RESET`. A pending `SKIP` still suppresses the reply to `RESET` itself.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         if *self == ReplySuppression::All {
             *self = ReplySuppression::None;
         }
     }
 
     /// Suppresses one more reply, for a command that is parsed a second time.
-    pub fn put_back(&mut self) {
+    pub(crate) fn put_back(&mut self) {
         *self = match *self {
             ReplySuppression::None => ReplySuppression::Some(1),
             ReplySuppression::All => ReplySuppression::All,

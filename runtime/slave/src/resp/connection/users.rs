@@ -41,7 +41,7 @@ impl Setting for User {
 
 /// The `ACL LOG` of one pair, with the newest entry first.
 #[derive(Default)]
-pub struct Denials {
+pub(crate) struct Denials {
     log: Mutex<VecDeque<Denial>>,
     next_id: AtomicU64,
 }

@@ -27,7 +27,7 @@ const DENIALS: [(&str, &str); 4] =
 
 /// The Redis statistics of one pair.
 #[derive(Default)]
-pub struct Statistics {
+pub(crate) struct Statistics {
     pub commands: CommandCounters,
     first_client: std::sync::OnceLock<u64>,
     /// The uptime and command count at the last rate calculation, and the resulting commands per second.
@@ -45,7 +45,7 @@ impl Counters for Statistics {
 }
 
 /// Translates the name of a protocol-independent counter into the name that Redis uses in `INFO`.
-pub fn name_in_info(name: &'static str) -> &'static str {
+pub(crate) fn name_in_info(name: &'static str) -> &'static str {
     match name {
         "total_connections" => "total_connections_received",
         "bytes_read" => "total_net_input_bytes",
@@ -55,12 +55,12 @@ pub fn name_in_info(name: &'static str) -> &'static str {
 }
 
 impl Statistics {
-    pub fn count_command(&self) {
+    pub(crate) fn count_command(&self) {
         add(&self.commands.total_commands_processed, 1);
     }
 
     /// Returns the command rate since the previous calculation. It is recalculated at most once a second.
-    pub fn commands_per_s(&self, uptime: Duration) -> u64 {
+    pub(crate) fn commands_per_s(&self, uptime: Duration) -> u64 {
         let (mut rate, count) =
             (self.rate.lock(), self.commands.total_commands_processed.load(Ordering::Relaxed));
         if let ms @ 1000.. = uptime.saturating_sub(rate.0).as_millis() as u64 {
@@ -69,20 +69,20 @@ impl Statistics {
         rate.2
     }
 
-    pub fn count_reads(&self, keys: usize, hits: usize) {
+    pub(crate) fn count_reads(&self, keys: usize, hits: usize) {
         let CommandCounters { keyspace_hits, keyspace_misses, .. } = &self.commands;
         add(keyspace_hits, hits as u64);
         add(keyspace_misses, (keys - hits) as u64);
     }
 
     /// Counts a `CROSSSLOT` error. The first one is logged, because its text has the remedy.
-    pub fn count_cross_slot(&self, namespace: &Namespace, error: &str) {
+    pub(crate) fn count_cross_slot(&self, namespace: &Namespace, error: &str) {
         if self.commands.errors_cross_slot.fetch_add(1, Ordering::Relaxed) == 0 {
             tracing::warn!(%namespace, error, "a client's command or transaction has keys in different slots: refused");
         }
     }
 
-    pub fn count_error(&self, error: &str) {
+    pub(crate) fn count_error(&self, error: &str) {
         let (mut errors, word) = (self.errors.lock(), error.split(' ').next().unwrap_or_default());
         let is_code =
             (1..=32).contains(&word.len()) && word.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
@@ -90,27 +90,27 @@ impl Statistics {
         *errors.entry(if is_code && has_room { word } else { "ERR" }.into()).or_default() += 1;
     }
 
-    pub fn errors(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn errors(&self) -> BTreeMap<String, u64> {
         self.errors.lock().clone()
     }
 
-    pub fn count_denial(&self, reason: &str) {
+    pub(crate) fn count_denial(&self, reason: &str) {
         let counters = DENIALS.iter().zip(&self.denials);
         counters.filter(|((known, _), _)| *known == reason).for_each(|(_, counter)| add(counter, 1));
     }
 
-    pub fn denials(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub(crate) fn denials(&self) -> impl Iterator<Item = (&'static str, u64)> {
         DENIALS.iter().zip(&self.denials).map(|((_, name), counter)| (*name, counter.load(Ordering::Relaxed)))
     }
 
-    pub fn reset_errors(&self) {
+    pub(crate) fn reset_errors(&self) {
         self.errors.lock().clear();
         self.denials.iter().for_each(|counter| counter.store(0, Ordering::Relaxed));
     }
 
     /// Returns the client id for a new connection. Each pair counts from a random number, so that an id names
     /// one client of the whole application. Ids stay below 2^53, which a double can hold.
-    pub fn next_client(&self) -> u64 {
+    pub(crate) fn next_client(&self) -> u64 {
         let first = self.first_client.get_or_init(|| dkc_platform::random::unique_u64() >> 12);
         first + self.commands.clients_numbered.fetch_add(1, Ordering::Relaxed) + 1
     }

@@ -49,7 +49,7 @@ const GUEST_TOPICS_MAX_BYTES: usize = TOPICS_MAX_BYTES / DATABASES as usize;
 /// How long a pair remembers which databases the slave's certificate allows.
 const ALLOWED_TTL: Duration = Duration::from_secs(1);
 /// How long a subscriber waits for the tablet of a database that has sent it no message.
-pub const GUEST_WAIT: Duration = Duration::from_millis(500);
+pub(crate) const GUEST_WAIT: Duration = Duration::from_millis(500);
 /// The first and the longest pause before a hub that has kept its guests polls again after a failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -61,10 +61,10 @@ const PROMOTED: &str = "the standby was promoted";
 /// The queue on which connections send subscription changes to a hub's task. The number of connections bounds
 /// its length, because a connection waits for each of its changes, except for the final unsubscribe when it
 /// closes.
-pub type Changes = mpsc::UnboundedSender<Change>;
+pub(crate) type Changes = mpsc::UnboundedSender<Change>;
 
 /// A request to subscribe to topics, or to unsubscribe from them if `is_ending` is set.
-pub struct Change {
+pub(crate) struct Change {
     pub inbox: Arc<Inbox>,
     pub topics: Vec<Topic>,
     pub is_ending: bool,
@@ -77,7 +77,7 @@ pub struct Change {
 }
 
 #[derive(Default)]
-pub struct Hubs {
+pub(crate) struct Hubs {
     running: Mutex<HashMap<Namespace, mpsc::WeakUnboundedSender<Change>>>,
     /// Whether each database may have had a message.
     used: Mutex<HashMap<Namespace, Arc<AtomicBool>>>,
@@ -90,7 +90,7 @@ pub struct Hubs {
 impl Hubs {
     /// Returns the namespaces of those databases of `first` that the slave's certificate allows. A database
     /// whose tablet does not answer counts as allowed.
-    pub async fn allowed_databases(&self, router: &Router, first: &Namespace) -> Vec<Namespace> {
+    pub(crate) async fn allowed_databases(&self, router: &Router, first: &Namespace) -> Vec<Namespace> {
         // The timeout keeps callers from waiting for each other's deadlines while the cluster is down.
         let _turn = tokio::time::timeout(ALLOWED_TTL, self.query_lock.lock()).await;
         let known = self.allowed.lock().clone();
@@ -114,7 +114,7 @@ impl Hubs {
         allowed
     }
 
-    pub fn for_namespace(&self, namespace: &Namespace, service: &Service<impl Protocol>) -> Changes {
+    pub(crate) fn for_namespace(&self, namespace: &Namespace, service: &Service<impl Protocol>) -> Changes {
         let mut hubs = self.running.lock();
         hubs.get(namespace).and_then(|hub| hub.upgrade()).unwrap_or_else(|| {
             let (sender, changes) = mpsc::unbounded_channel();
@@ -129,7 +129,7 @@ impl Hubs {
     }
 }
 
-pub async fn inquire(
+pub(crate) async fn inquire(
     router: &Router,
     namespace: &Namespace,
     question: LeaderQueryKind,

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::resp::inbox::Inbox;
 
 #[derive(Default)]
-pub struct Overflow {
+pub(crate) struct Overflow {
     /// The guests with omitted topics, keyed by the address of their inbox.
     guests: HashMap<usize, Arc<Inbox>>,
     /// The guests have missed nothing before this time.
@@ -24,16 +24,16 @@ pub struct Overflow {
 }
 
 impl Overflow {
-    pub fn new(is_database_used: Arc<AtomicBool>) -> Overflow {
+    pub(crate) fn new(is_database_used: Arc<AtomicBool>) -> Overflow {
         Overflow { is_database_used, ..Overflow::default() }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.guests.is_empty()
     }
 
     /// Takes a guest whose topics the hub wants to omit. Returns false if the hub must take the topics.
-    pub fn try_add(&mut self, inbox: &Arc<Inbox>, asked_at: Instant) -> bool {
+    pub(crate) fn try_add(&mut self, inbox: &Arc<Inbox>, asked_at: Instant) -> bool {
         if self.is_database_used.load(Ordering::Relaxed) {
             return false;
         }
@@ -42,13 +42,13 @@ impl Overflow {
         true
     }
 
-    pub fn note_message(&self) {
+    pub(crate) fn note_message(&self) {
         self.is_database_used.store(true, Ordering::Relaxed);
     }
 
     /// Disconnects the guests unless the database has been quiet since the last check. `quiet_time` is the
     /// leader's answer to a query that was sent at `asked_at`.
-    pub fn check(&mut self, asked_at: Instant, quiet_time: Duration) {
+    pub(crate) fn check(&mut self, asked_at: Instant, quiet_time: Duration) {
         if self.checked_until.is_some_and(|until| until.elapsed() >= quiet_time) {
             self.note_message();
             self.close();
@@ -57,7 +57,7 @@ impl Overflow {
         self.forget_closed();
     }
 
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         if !self.is_empty() {
             tracing::warn!(
                 count = self.guests.len(),
@@ -68,7 +68,7 @@ impl Overflow {
         self.forget_closed();
     }
 
-    pub fn forget_closed(&mut self) {
+    pub(crate) fn forget_closed(&mut self) {
         self.guests.retain(|_, inbox| !inbox.is_closed());
         self.checked_until = self.checked_until.filter(|_| !self.is_empty());
     }

@@ -15,7 +15,7 @@ pub(super) enum CursorFormat {
 
 impl CursorFormat {
     /// Decodes a client's number. The scan starts over if the other twin may have issued that number.
-    pub fn parse(self, number: u64) -> Cursor {
+    pub(crate) fn parse(self, number: u64) -> Cursor {
         Cursor::of(match self {
             CursorFormat::Plain if number.is_multiple_of(2) => number,
             CursorFormat::Twin { is_spread } if number % 4 == 2 * u64::from(is_spread) + 1 => number - 1,
@@ -23,12 +23,12 @@ impl CursorFormat {
         })
     }
 
-    pub fn number(self, cursor: Cursor) -> u64 {
+    pub(crate) fn number(self, cursor: Cursor) -> u64 {
         cursor.number() | u64::from(self != CursorFormat::Plain)
     }
 
     /// Puts the layout into the hash of a key.
-    pub fn mark(self, cursor: Cursor) -> Cursor {
+    pub(crate) fn mark(self, cursor: Cursor) -> Cursor {
         let CursorFormat::Twin { is_spread } = self else { return cursor };
         // The flipped bit keeps a key's plain cursor from finding the remembered position of this one. The
         // hashes 0 and 1 stand for the start of a slot.

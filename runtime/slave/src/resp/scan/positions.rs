@@ -16,7 +16,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 
 /// The known position of a cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ScanPosition {
+pub(crate) enum ScanPosition {
     /// The scan continues after this row.
     After(Bytes),
     /// The exact position is not known yet. The slave is searching the cursor's slot for the key whose hash
@@ -33,7 +33,7 @@ impl ScanPosition {
 
 /// The remembered cursors of one pair.
 #[derive(Default)]
-pub struct ScanPositions(Mutex<CursorTable>);
+pub(crate) struct ScanPositions(Mutex<CursorTable>);
 
 type Name = (Namespace, u64);
 
@@ -45,11 +45,11 @@ struct CursorTable {
 }
 
 impl ScanPositions {
-    pub fn get(&self, namespace: &Namespace, cursor: Cursor) -> Option<ScanPosition> {
+    pub(crate) fn get(&self, namespace: &Namespace, cursor: Cursor) -> Option<ScanPosition> {
         self.0.lock().positions.get(&(namespace.clone(), cursor.number())).cloned()
     }
 
-    pub fn note(&self, namespace: &Namespace, cursor: Cursor, place: ScanPosition) {
+    pub(crate) fn note(&self, namespace: &Namespace, cursor: Cursor, place: ScanPosition) {
         let name = (namespace.clone(), cursor.number());
         let known = &mut *self.0.lock();
         known.bytes += place.bytes();

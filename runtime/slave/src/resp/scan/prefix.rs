@@ -19,7 +19,7 @@ pub(super) struct PrefixRange {
 
 impl PrefixRange {
     /// Returns `None` if the keys can be anywhere.
-    pub fn of(namespace: &Namespace, pattern: &[u8]) -> Option<PrefixRange> {
+    pub(crate) fn of(namespace: &Namespace, pattern: &[u8]) -> Option<PrefixRange> {
         let fixed = namespace.tag().map(|_| fixed_prefix(pattern)).filter(|fixed| !fixed.is_empty())?;
         let bytes = Bytes::copy_from_slice(&fixed[..fixed.len().min(PREFIX_MAX_BYTES)]);
         let mut position = data_row(&Key { namespace: namespace.clone(), bytes }).split_off(1);
@@ -32,7 +32,7 @@ impl PrefixRange {
     }
 
     /// Returns whether a matching key may follow this position.
-    pub fn continues_after(&self, position: &[u8]) -> bool {
+    pub(crate) fn continues_after(&self, position: &[u8]) -> bool {
         *position < *self.end
     }
 }

@@ -33,7 +33,7 @@ impl Setting for Library {
     }
 }
 
-pub fn find<'l>(all: &'l SettingsByName<Library>, name: &str) -> Option<(&'l Library, &'l Function)> {
+pub(crate) fn find<'l>(all: &'l SettingsByName<Library>, name: &str) -> Option<(&'l Library, &'l Function)> {
     all.values().find_map(|library| {
         Some((&**library, library.functions.iter().find(|item| item.name.eq_ignore_ascii_case(name))?))
     })

@@ -58,7 +58,7 @@ impl Weighter<Bytes, Bytes> for SizeWeighter {
 type Sources = Mutex<Cache<Bytes, Bytes, SizeWeighter>>;
 
 /// The script sources of one pair, and the commands that each may call. All caches are keyed by digest.
-pub struct Scripts {
+pub(crate) struct Scripts {
     loaded: Sources,
     evaluated: Sources,
     calls: Mutex<Cache<Bytes, Calls>>,
@@ -80,7 +80,7 @@ impl Scripts {
     }
 
     /// Returns the digest and the source of each cached script.
-    pub fn cached(&self) -> Vec<(Bytes, Bytes)> {
+    pub(crate) fn cached(&self) -> Vec<(Bytes, Bytes)> {
         let (loaded, evaluated) = (self.loaded.lock(), self.evaluated.lock());
         loaded
             .iter()
@@ -90,24 +90,24 @@ impl Scripts {
     }
 
     /// Returns the number of cached scripts, and their size in bytes.
-    pub fn usage(&self) -> (usize, u64) {
+    pub(crate) fn usage(&self) -> (usize, u64) {
         let (loaded, evaluated) = (self.loaded.lock(), self.evaluated.lock());
         (loaded.len() + evaluated.len(), loaded.weight() + evaluated.weight())
     }
 
     /// Caches a script that the slave's previous program has checked.
-    pub fn restore(&self, digest: Bytes, source: Bytes) {
+    pub(crate) fn restore(&self, digest: Bytes, source: Bytes) {
         self.loaded.lock().insert(digest, source);
     }
 
     /// Returns whether the script may call `PUBLISH`.
-    pub fn may_publish(&self, script: &Script) -> bool {
+    pub(crate) fn may_publish(&self, script: &Script) -> bool {
         self.calls(script).may_publish
     }
 
     /// Returns whether the operation is a script that is likely to make a [`DatabaseRequest`]. The slave can
     /// follow such a request only outside a batch.
-    pub fn may_leave_database(&self, operation: &Operation) -> bool {
+    pub(crate) fn may_leave_database(&self, operation: &Operation) -> bool {
         let Act::Script(script) = &operation.act else { return false };
         let calls = self.calls(script);
         // Any script that takes a command from its arguments also counts as one that may publish.
@@ -156,7 +156,7 @@ impl Scripts {
     }
 
     /// Executes `SCRIPT LOAD`, `SCRIPT EXISTS` or `SCRIPT FLUSH`.
-    pub fn answer(&self, verb: ScriptVerb, words: &[Bytes]) -> Result<Value, String> {
+    pub(crate) fn answer(&self, verb: ScriptVerb, words: &[Bytes]) -> Result<Value, String> {
         Ok(match verb {
             ScriptVerb::Load => Value::Text(self.load(&words[0])?),
             ScriptVerb::Exists => Value::Array(

@@ -29,9 +29,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The `BCAST` polling tasks of one pair, by namespace. Each task runs as long as a client uses it.
 #[derive(Default)]
-pub struct Broadcasts(tokio::sync::Mutex<HashMap<Namespace, Weak<Broadcast>>>);
+pub(crate) struct Broadcasts(tokio::sync::Mutex<HashMap<Namespace, Weak<Broadcast>>>);
 
-pub struct Broadcast {
+pub(crate) struct Broadcast {
     receivers: Arc<Receivers>,
     /// Dropping the set ends the task.
     _task: JoinSet<()>,
@@ -50,7 +50,7 @@ type Positions = Vec<(Key, ChangePosition)>;
 impl Broadcasts {
     /// Starts sending invalidations to `sink` for changed keys with one of these prefixes. The caller must
     /// keep both `sink` and the returned `Broadcast` alive for as long as it wants them.
-    pub async fn join(
+    pub(crate) async fn join(
         &self,
         service: &Service<impl Protocol>,
         namespace: &Namespace,

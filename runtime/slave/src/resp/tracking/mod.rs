@@ -27,7 +27,7 @@ use crate::tracked::InvalidationSink;
 use broadcast::Broadcast;
 use own_writes::OwnWrites;
 
-pub struct Tracking {
+pub(crate) struct Tracking {
     sink: Arc<dyn InvalidationSink>,
     /// True for `OPTIN`, false for `OPTOUT`, and `None` if all reads are tracked.
     opts_in: Option<bool>,

@@ -112,21 +112,21 @@ enum QueuedCommand {
 }
 
 impl Transaction {
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.is_open
     }
 
     /// Returns the number of queued commands, or `None` outside a transaction.
-    pub fn length(&self) -> Option<usize> {
+    pub(crate) fn length(&self) -> Option<usize> {
         self.is_open.then_some(self.queue.len())
     }
 
-    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+    pub(crate) fn operations(&self) -> impl Iterator<Item = &Operation> {
         self.queue.iter().flat_map(QueuedCommand::operations)
     }
 
     /// Returns whether a queued `SELECT` may change the database of the commands after it.
-    pub fn has_select(&self) -> bool {
+    pub(crate) fn has_select(&self) -> bool {
         self.queued_database.is_some()
     }
 
@@ -134,16 +134,16 @@ impl Transaction {
         !self.watched.is_empty() || !self.watched_elsewhere.is_empty()
     }
 
-    pub fn open(&mut self) {
+    pub(crate) fn open(&mut self) {
         self.is_open = true;
     }
 
-    pub fn mark_aborted(&mut self) {
+    pub(crate) fn mark_aborted(&mut self) {
         self.is_spoiled |= self.is_open;
     }
 
     /// Keeps the error of a refused command for the reply to `EXEC`, if Redis would not have given it.
-    pub fn note_error(&mut self, error: &Arc<str>) {
+    pub(crate) fn note_error(&mut self, error: &Arc<str>) {
         if self.is_open && self.cause.is_none() && Reason::of(error).is_some() {
             self.cause = Some(error.clone());
         }
@@ -191,20 +191,20 @@ impl Transaction {
         })
     }
 
-    pub fn defer_watches(&mut self, keys: Vec<Bytes>) {
+    pub(crate) fn defer_watches(&mut self, keys: Vec<Bytes>) {
         self.deferred_watches += keys.len();
         self.watched.extend(keys.into_iter().map(|key| (key, 0)));
     }
 
     /// Removes the watched keys whose versions have not been read.
-    pub fn take_deferred_watches(&mut self) -> Vec<Bytes> {
+    pub(crate) fn take_deferred_watches(&mut self) -> Vec<Bytes> {
         let first = self.watched.len() - std::mem::take(&mut self.deferred_watches);
         self.watched.drain(first..).map(|(key, _)| key).collect()
     }
 
     /// Returns whether the slave can execute `EXEC` by sending exactly one command to a tablet, and possibly
     /// publishing pub/sub messages afterwards. Such an `EXEC` can join a batch.
-    pub fn is_one_command(&self) -> bool {
+    pub(crate) fn is_one_command(&self) -> bool {
         let is_for_tablet =
             |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_) | QueuedCommand::ReplyMode(_));
         // A conflict cancels a queued `CLIENT REPLY`, so later commands must wait for the outcome.
@@ -233,7 +233,7 @@ impl Transaction {
 
     /// Empties the transaction, and returns it as one command with the description of how to build its reply.
     /// Returns `None` and changes nothing unless `is_one_command` is true.
-    pub fn take_as_command(&mut self, namespace: &Namespace) -> Option<(Command, Form)> {
+    pub(crate) fn take_as_command(&mut self, namespace: &Namespace) -> Option<(Command, Form)> {
         if !self.is_one_command() {
             return None;
         }

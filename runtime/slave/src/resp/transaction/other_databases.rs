@@ -25,7 +25,7 @@ const NOT_ATOMIC: &str = "EXECABORT Transaction discarded because its writes can
 impl Transaction {
     /// Handles `SELECT`. Moves `watched` to `watched_elsewhere`, and refills it with the keys that the
     /// connection watches in the database `next`.
-    pub fn switch_database(&mut self, previous: &Namespace, next: &Namespace) {
+    pub(crate) fn switch_database(&mut self, previous: &Namespace, next: &Namespace) {
         if let Some((first, _)) = self.watched.first() {
             let key = Key { namespace: previous.clone(), bytes: first.clone() };
             let watched = Some(std::mem::take(&mut self.watched));

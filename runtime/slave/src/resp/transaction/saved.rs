@@ -30,7 +30,7 @@ pub(crate) struct QueuedWords {
 
 impl QueuedWords {
     /// Records a command if it was queued. `length` is the transaction's length after the command.
-    pub fn record(&mut self, length: Option<usize>, words: Vec<Bytes>) {
+    pub(crate) fn record(&mut self, length: Option<usize>, words: Vec<Bytes>) {
         match length {
             Some(length) if length == self.commands.len() + 1 && self.bytes <= RECORDED_MAX_BYTES => {
                 self.bytes += words.iter().map(Bytes::len).sum::<usize>();

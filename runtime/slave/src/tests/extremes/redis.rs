@@ -68,7 +68,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub async fn with_fixture() -> Client {
+    pub(crate) async fn with_fixture() -> Client {
         let (slave, store) = small_slave().await;
         let answers = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
         let mut client = Client { slave, store, answers };
@@ -79,7 +79,7 @@ impl Client {
     }
 
     /// Sends a command, checks it with an `Observer`, and says whether it answered an error.
-    pub async fn fails(&mut self, args: &[String], mode: Mode) -> bool {
+    pub(crate) async fn fails(&mut self, args: &[String], mode: Mode) -> bool {
         let (sent, count) = match mode {
             Mode::Direct => (encode(args), 1),
             Mode::Transaction => ([encode(&["multi"]), encode(args), encode(&["exec"])].concat(), 3),

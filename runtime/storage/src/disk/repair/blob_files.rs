@@ -27,7 +27,7 @@ const HEADER_BYTES: usize = 4 + 16 + 8 + 2 + 4 + 4;
 
 /// The number and size of some values of one blob file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ValueCounts {
+pub(crate) struct ValueCounts {
     pub values: u64,
     pub bytes: u64,
     /// The size after compression.
@@ -45,13 +45,13 @@ impl AddAssign for ValueCounts {
 impl ValueCounts {
     /// Returns whether `dead` and `live` together are exactly these values. The compressed size is ignored,
     /// because the engine does not always update it and decides nothing by it.
-    pub fn is_sum_of(self, mut dead: ValueCounts, live: ValueCounts) -> bool {
+    pub(crate) fn is_sum_of(self, mut dead: ValueCounts, live: ValueCounts) -> bool {
         dead += live;
         (dead.values, dead.bytes) == (self.values, self.bytes)
     }
 
     /// Returns the values that are not among `live`, or `None` if `live` has more than there are.
-    pub fn without(self, live: ValueCounts) -> Option<ValueCounts> {
+    pub(crate) fn without(self, live: ValueCounts) -> Option<ValueCounts> {
         Some(ValueCounts {
             values: self.values.checked_sub(live.values)?,
             bytes: self.bytes.checked_sub(live.bytes)?,
@@ -62,14 +62,14 @@ impl ValueCounts {
 
 /// The location and size of a value in a blob file. A table stores this pointer instead of the value.
 #[derive(Debug, Clone, Copy)]
-pub struct ValuePointer {
+pub(crate) struct ValuePointer {
     pub file: u64,
     offset: u64,
     pub counts: ValueCounts,
 }
 
 impl ValuePointer {
-    pub fn decode(mut bytes: &[u8]) -> Option<ValuePointer> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<ValuePointer> {
         // The pointer is four numbers in LEB128, which postcard also uses.
         let mut number = || {
             let (number, rest) = postcard::take_from_bytes::<u64>(bytes).ok()?;
@@ -82,7 +82,12 @@ impl ValuePointer {
 
     /// Returns whether the file has a value of this key and size at the pointer's offset. The engine does not
     /// compare the key, so it would return another key's value from a later file with the same id.
-    pub fn points_to_value_of(&self, key: &[u8], tree: &Path, reads: &Reads) -> Result<bool, StorageError> {
+    pub(crate) fn points_to_value_of(
+        &self,
+        key: &[u8],
+        tree: &Path,
+        reads: &Reads,
+    ) -> Result<bool, StorageError> {
         let (path, mut record) = (path_of(tree, self.file), vec![0; HEADER_BYTES + key.len()]);
         let read =
             reads.none_if_lost(&path, || Ok(File::open(&path)?.read_exact_at(&mut record, self.offset)?))?;
@@ -90,7 +95,7 @@ impl ValuePointer {
     }
 
     /// Reads the value, still compressed, from its blob file. Verifies its key, its size and its checksum.
-    pub fn read(&self, key: &[u8], file: &File) -> io::Result<Bytes> {
+    pub(crate) fn read(&self, key: &[u8], file: &File) -> io::Result<Bytes> {
         let mut record = vec![0; HEADER_BYTES + key.len() + self.counts.stored_bytes as usize];
         file.read_exact_at(&mut record, self.offset)?;
         let checksum = (&record[VALUE_MAGIC.len()..]).get_u128_le();
@@ -108,24 +113,24 @@ impl ValuePointer {
     }
 }
 
-pub fn damaged() -> io::Error {
+pub(crate) fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "a value has a wrong checksum")
 }
 
-pub fn path_of(tree: &Path, id: u64) -> PathBuf {
+pub(crate) fn path_of(tree: &Path, id: u64) -> PathBuf {
     tree.join(VALUES_DIRECTORY).join(id.to_string())
 }
 
 /// Returns the counts of all values in a blob file, or `None` if the file is missing or its end is damaged.
 /// The engine does not open with such a file in its manifest.
-pub fn totals(tree: &Path, id: u64, reads: &Reads) -> Result<Option<ValueCounts>, StorageError> {
+pub(crate) fn totals(tree: &Path, id: u64, reads: &Reads) -> Result<Option<ValueCounts>, StorageError> {
     let path = path_of(tree, id);
     let section = reads.none_if_lost(&path, || Ok(read_totals_section(&path)?))?;
     Ok(section.and_then(|section| decode_totals(&section)))
 }
 
 /// Returns `None` if the end of the blob file cannot be read.
-pub fn first_and_last_key(path: &Path) -> Option<(Slice, Slice)> {
+pub(crate) fn first_and_last_key(path: &Path) -> Option<(Slice, Slice)> {
     let block = decode_block(&read_totals_section(path).ok()?)?;
     Some((block.point_read(b"key#min", u64::MAX)?.value, block.point_read(b"key#max", u64::MAX)?.value))
 }

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::blob_files::ValueCounts;
 use crate::StorageError;
 
-pub const CURRENT_FILE: &str = "current";
+pub(crate) const CURRENT_FILE: &str = "current";
 const TABLES_SECTION: &[u8] = b"tables";
 const BLOB_FILES_SECTION: &[u8] = b"blob_files";
 const DEAD_VALUES_SECTION: &[u8] = b"blob_gc_stats";
@@ -27,7 +27,7 @@ const FILE_MODE: u32 = 0o644;
 
 /// The manifest's record of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ListedTable {
+pub(crate) struct ListedTable {
     pub id: u64,
     pub checksum: u128,
     /// The number that the engine adds to the sequence number of each entry.
@@ -35,7 +35,7 @@ pub struct ListedTable {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     number: u64,
     /// All sections as they were read, in order.
     sections: Vec<(Vec<u8>, Vec<u8>)>,
@@ -53,7 +53,7 @@ fn path_of(tree: &Path, number: u64) -> PathBuf {
 
 impl Manifest {
     /// Reads the current manifest. Unlike the engine, this verifies its checksum.
-    pub fn read(tree: &Path) -> Result<Manifest, StorageError> {
+    pub(crate) fn read(tree: &Path) -> Result<Manifest, StorageError> {
         let damaged = |reason: &str| StorageError::Damaged { path: tree.into(), why: reason.into() };
         let read = |path: PathBuf| match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(damaged("the manifest is missing")),
@@ -86,13 +86,13 @@ impl Manifest {
         })
     }
 
-    pub fn tables(&self) -> impl Iterator<Item = &ListedTable> {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &ListedTable> {
         self.levels.iter().flatten().flatten()
     }
 
     /// Puts `new` in the place of the table `id`, or removes that table. The keys of `new` must lie within
     /// the old table's range.
-    pub fn replace_table(&mut self, id: u64, new: Option<ListedTable>) {
+    pub(crate) fn replace_table(&mut self, id: u64, new: Option<ListedTable>) {
         for level in &mut self.levels {
             for run in level.iter_mut() {
                 *run =
@@ -105,7 +105,7 @@ impl Manifest {
 
     /// Writes this manifest under the next number and makes it the current one, atomically and durably. The
     /// engine removes the previous manifest, and all files that only it lists, when it opens.
-    pub fn write(&self, tree: &Path) -> Result<(), StorageError> {
+    pub(crate) fn write(&self, tree: &Path) -> Result<(), StorageError> {
         let (number, current) = (self.number + 1, tree.join(CURRENT_FILE));
         let path = path_of(tree, number);
         let bytes = self.encode().map_err(StorageError::io("encode", &path))?;

@@ -43,7 +43,7 @@ use self::blob_files::ValueCounts;
 use self::manifest::{CURRENT_FILE, Manifest};
 use self::reads::{Reads, disk_failure};
 use self::tables::{Links, Tables};
-pub use self::verify::verify;
+pub(crate) use self::verify::verify;
 use super::database::{ENGINE_DIRECTORY, KEYSPACES_DIRECTORY, write_catalog};
 use super::tree::{TABLES_DIRECTORY, VALUES_DIRECTORY};
 use crate::catalog::{CatalogEntry, CatalogFile, ROWS_LOST};
@@ -67,7 +67,7 @@ thread_local! {
 }
 
 /// Asks the next start to verify all tables, because the engine has failed or has found damage.
-pub fn request_check(directory: &Path) {
+pub(crate) fn request_check(directory: &Path) {
     // The request needs no sync. If it is lost, the engine meets the damage again.
     if let Err(error) = File::create(directory.join(CHECK_REQUEST_FILE)) {
         tracing::warn!(%error, "the next start will not check the tables");
@@ -76,7 +76,7 @@ pub fn request_check(directory: &Path) {
 
 /// Checks and repairs the closed engine of the store in `directory`. Marks the groups that have lost rows in
 /// `catalog`, on disk too.
-pub fn check(
+pub(crate) fn check(
     directory: &Path,
     catalog: &mut CatalogFile,
     may_lose: MayLoseRows<'_>,
@@ -120,7 +120,7 @@ fn sync(directory: &Path) -> Result<(), StorageError> {
 }
 
 /// Unlike [`Path::exists`], this fails if the disk does.
-pub fn exists(path: &Path) -> Result<bool, StorageError> {
+pub(crate) fn exists(path: &Path) -> Result<bool, StorageError> {
     path.try_exists().map_err(StorageError::io("look at", path))
 }
 

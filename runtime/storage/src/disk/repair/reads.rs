@@ -14,7 +14,7 @@ const READ_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 20
 const FAILURES_MAX: usize = 100;
 
 #[cfg(test)]
-pub type Fault = Box<dyn FnMut(&Path) -> bool>;
+pub(crate) type Fault = Box<dyn FnMut(&Path) -> bool>;
 
 #[cfg(test)]
 thread_local! {
@@ -24,19 +24,19 @@ thread_local! {
 
 /// The reads of one check.
 #[derive(Default)]
-pub struct Reads {
+pub(crate) struct Reads {
     /// The file of each read that the disk has failed in all attempts.
     failed: RefCell<Vec<PathBuf>>,
 }
 
-pub fn engine_error(error: lsm_tree::Error) -> StorageError {
+pub(crate) fn engine_error(error: lsm_tree::Error) -> StorageError {
     StorageError::engine("check a table")(error.into())
 }
 
 impl Reads {
     /// Runs `read`, which reads from the file at `path` and may be repeated. Returns `None` if the data is
     /// lost, or if the disk keeps failing.
-    pub fn none_if_lost<T>(
+    pub(crate) fn none_if_lost<T>(
         &self,
         path: &Path,
         mut read: impl FnMut() -> lsm_tree::Result<T>,
@@ -68,14 +68,14 @@ impl Reads {
     }
 
     /// Returns a file on which the disk has kept failing. Its data may still be intact.
-    pub fn failed_file(&self) -> Option<PathBuf> {
+    pub(crate) fn failed_file(&self) -> Option<PathBuf> {
         self.failed.borrow().first().cloned()
     }
 }
 
 /// Returns the error of a check that has stopped because of the disk. It is no damage, because a later start
 /// may succeed.
-pub fn disk_failure(path: &Path, why: &str) -> StorageError {
+pub(crate) fn disk_failure(path: &Path, why: &str) -> StorageError {
     let message = format!("{why}. No data was changed. Check the disk, and start this node again");
     StorageError::io("read", path)(io::Error::other(message))
 }

@@ -15,7 +15,7 @@ const CONTENTS_HEAD_BYTES: u64 = 8;
 const SECTIONS_MAX: u32 = 1024;
 
 /// Fails if the file's number of sections is absurd. Call it before a library opens the file.
-pub fn check_count(path: &Path) -> io::Result<()> {
+pub(crate) fn check_count(path: &Path) -> io::Result<()> {
     let (file, mut position, mut count) = (File::open(path)?, [0; 8], [0; 4]);
     let end = file.metadata()?.len().checked_sub(TRAILER_END_BYTES).ok_or(InvalidData)?;
     file.read_exact_at(&mut position, end)?;
@@ -25,7 +25,7 @@ pub fn check_count(path: &Path) -> io::Result<()> {
 }
 
 /// Returns the section with this name, if the file has one.
-pub fn read(path: &Path, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn read(path: &Path, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
     check_count(path)?;
     let archive = match sfa::Reader::new(path) {
         Ok(archive) => archive,
@@ -40,7 +40,7 @@ pub fn read(path: &Path, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Fails if a table's number of links to blob files does not fit the size of their section.
-pub fn check_links(table: &Path) -> io::Result<()> {
+pub(crate) fn check_links(table: &Path) -> io::Result<()> {
     const LINK_BYTES: usize = 32;
     let Some(section) = read(table, b"linked_blob_files")? else { return Ok(()) };
     let (count, links) = section.split_first_chunk().ok_or(InvalidData)?;

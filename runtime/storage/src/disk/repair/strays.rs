@@ -10,10 +10,10 @@ use super::{KEYSPACES_DIRECTORY, TABLES_DIRECTORY, VALUES_DIRECTORY, numbered_fi
 use crate::StorageError;
 
 /// The directory that receives the foreign entries. They are not dkc's to delete.
-pub const STRAYS_DIRECTORY: &str = "stray";
+pub(crate) const STRAYS_DIRECTORY: &str = "stray";
 
 /// Moves the foreign entries of the closed `engine` to [`STRAYS_DIRECTORY`] in the store's `directory`.
-pub fn set_aside(directory: &Path, engine: &Path) -> Result<(), StorageError> {
+pub(crate) fn set_aside(directory: &Path, engine: &Path) -> Result<(), StorageError> {
     let keyspaces = engine.join(KEYSPACES_DIRECTORY);
     let mut parents = vec![keyspaces.clone()];
     for number in numbered_files(&keyspaces)? {

@@ -25,10 +25,10 @@ const OPEN_FILES: usize = 32;
 const READ_BYTES: usize = 1 << 20;
 
 /// The values to which a table refers, by blob file.
-pub type Links = BTreeMap<u64, ValueCounts>;
+pub(crate) type Links = BTreeMap<u64, ValueCounts>;
 
 /// All tables of a tree.
-pub struct Tables {
+pub(crate) struct Tables {
     tree: PathBuf,
     pub all: Vec<Table>,
     pub reads: Reads,
@@ -36,7 +36,7 @@ pub struct Tables {
 
 /// What a pass over a table has found, apart from the single entries.
 #[derive(PartialEq)]
-pub struct Pass {
+pub(crate) struct Pass {
     /// The values to which the intact entries refer.
     pub links: Links,
     /// The keys among which entries are missing, because their blocks cannot be read.
@@ -46,7 +46,7 @@ pub struct Pass {
 }
 
 /// Returns the links that a table's trailer lists, or `None` if they cannot be read. No checksum covers them.
-pub fn listed_links(table: &Table, reads: &Reads) -> Result<Option<Links>, StorageError> {
+pub(crate) fn listed_links(table: &Table, reads: &Reads) -> Result<Option<Links>, StorageError> {
     let links = reads.none_if_lost(&table.path, || {
         sections::check_links(&table.path)?;
         table.list_blob_file_references()
@@ -60,7 +60,7 @@ pub fn listed_links(table: &Table, reads: &Reads) -> Result<Option<Links>, Stora
 }
 
 /// Reads the whole file, and returns whether it has the checksum that the manifest lists.
-pub fn has_right_checksum(table: &Table, reads: &Reads) -> Result<bool, StorageError> {
+pub(crate) fn has_right_checksum(table: &Table, reads: &Reads) -> Result<bool, StorageError> {
     let checksum = || -> lsm_tree::Result<u128> {
         let (mut file, mut hasher, mut buffer) =
             (File::open(&*table.path)?, Xxh3::new(), vec![0; READ_BYTES]);
@@ -77,7 +77,7 @@ pub fn has_right_checksum(table: &Table, reads: &Reads) -> Result<bool, StorageE
 impl Tables {
     /// Opens every table in the manifest. Fails if one is missing or its trailer is damaged, because it is
     /// then unknown whose rows it had.
-    pub fn open(tree: &Path, manifest: &Manifest, reads: Reads) -> Result<Tables, StorageError> {
+    pub(crate) fn open(tree: &Path, manifest: &Manifest, reads: Reads) -> Result<Tables, StorageError> {
         let cache = Arc::new(Cache::with_capacity_bytes(CACHE_BYTES));
         let files = Arc::new(DescriptorTable::new(OPEN_FILES));
         let open = |listed: &ListedTable| {
@@ -106,7 +106,7 @@ impl Tables {
     }
 
     /// Returns the newest entry for `key` that can be read.
-    pub fn newest(&self, key: &[u8]) -> Result<Option<InternalValue>, StorageError> {
+    pub(crate) fn newest(&self, key: &[u8]) -> Result<Option<InternalValue>, StorageError> {
         let (hash, mut entries) = (BloomFilter::get_hash(key), Vec::new());
         for table in self.all.iter().filter(|table| table.metadata.key_range.contains_key(key)) {
             entries
@@ -117,14 +117,14 @@ impl Tables {
 
     /// Returns whether some table has an entry for `key` with a sequence number above `seqno`. Reads never
     /// reach the older entry then.
-    pub fn has_newer(&self, key: &[u8], seqno: u64) -> Result<bool, StorageError> {
+    pub(crate) fn has_newer(&self, key: &[u8], seqno: u64) -> Result<bool, StorageError> {
         Ok(self.newest(key)?.is_some_and(|entry| entry.key.seqno > seqno))
     }
 
     /// Visits the readable entries of a table in order, each with whether it is intact. An entry is not
     /// intact if it points into one of the `suspect` blob files and its value is not there. `present` has the
     /// blob files that the engine can open.
-    pub fn pass(
+    pub(crate) fn pass(
         &self,
         table: &Table,
         (suspect, present): (&BTreeSet<u64>, &BTreeMap<u64, ValueCounts>),
@@ -221,7 +221,7 @@ impl Tables {
 
     /// Writes the intact entries of a table to a new, synced file. Returns `None` if there are none. Fails
     /// unless it finds the same damage as the `inspection`, which has decided who loses rows.
-    pub fn copy_intact(
+    pub(crate) fn copy_intact(
         &self,
         table: &Table,
         blob_files: (&BTreeSet<u64>, &BTreeMap<u64, ValueCounts>),

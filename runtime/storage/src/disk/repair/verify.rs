@@ -18,7 +18,7 @@ const CACHE_BYTES: u64 = 1 << 20;
 const OPEN_FILES: usize = 32;
 
 /// Implements [`crate::engine::View::verify`] for these sorted runs of the keyspace in the directory `tree`.
-pub fn verify(
+pub(crate) fn verify(
     tree: &Path,
     runs: &[&[Table]],
     keys: Range<&[u8]>,

@@ -14,8 +14,8 @@ use fastrand::Rng;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 
-pub const LOG: &str = "log";
-pub const STATE: &str = "state";
+pub(crate) const LOG: &str = "log";
+pub(crate) const STATE: &str = "state";
 const SECTOR_BYTES: usize = 512;
 
 /// The inode number of each name in a directory.
@@ -28,7 +28,7 @@ enum Durable {
     Directory(Vec<Listing>),
 }
 
-pub struct DiskImage {
+pub(crate) struct DiskImage {
     root: PathBuf,
     /// Each inode is kept open, so that a deleted file stays readable and its number is not reused.
     inodes: BTreeMap<u64, (File, Durable)>,
@@ -61,7 +61,7 @@ impl Content {
 
 impl DiskImage {
     /// Creates the empty directories of the log and the store below `parent`.
-    pub fn create(parent: &Path) -> DiskImage {
+    pub(crate) fn create(parent: &Path) -> DiskImage {
         let root = parent.canonicalize().unwrap().join("disk");
         [LOG, STATE].into_iter().for_each(|name| fs::create_dir_all(root.join(name)).unwrap());
         DiskImage::durable(root)
@@ -74,12 +74,12 @@ impl DiskImage {
         disk
     }
 
-    pub fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
     /// Records the current listings of all directories.
-    pub fn note_names(&mut self) {
+    pub(crate) fn note_names(&mut self) {
         self.visit(&self.root.clone());
     }
 
@@ -105,7 +105,7 @@ impl DiskImage {
     }
 
     /// Records that the file or directory at `path` has been synced.
-    pub fn note_sync(&mut self, path: &Path) {
+    pub(crate) fn note_sync(&mut self, path: &Path) {
         // The path leads through the child's descriptors, which are gone if the child has just failed.
         let Ok(metadata) = fs::metadata(path) else { return };
         self.sync(metadata.ino());
@@ -133,12 +133,12 @@ impl DiskImage {
     }
 
     /// Replaces the files with a state that a power cut could leave. The child must have ended.
-    pub fn cut_power(self, random: &mut Rng) -> DiskImage {
+    pub(crate) fn cut_power(self, random: &mut Rng) -> DiskImage {
         self.replace_files(Some(random))
     }
 
     /// Like [`Self::cut_power`], but loses everything that was not synced.
-    pub fn lose_unsynced(self) -> DiskImage {
+    pub(crate) fn lose_unsynced(self) -> DiskImage {
         self.replace_files(None)
     }
 

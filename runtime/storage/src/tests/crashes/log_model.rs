@@ -8,13 +8,13 @@ use fastrand::Rng;
 use super::requests::{Fingerprint, LogChange, LoggedGroup, Request, Values};
 use super::tracer::{Child, Crashed};
 
-pub const GROUPS: u16 = 3;
+pub(crate) const GROUPS: u16 = 3;
 /// A group with more entries is purged. One group seldom purges, so that the log must copy its entries.
 const ENTRIES_MAX: usize = 60;
 
 type Groups = [LoggedGroup; GROUPS as usize];
 
-pub struct LogModel {
+pub(crate) struct LogModel {
     values: Values,
     /// The state at the last acknowledgement, and after each record since.
     states: Vec<Groups>,
@@ -23,7 +23,7 @@ pub struct LogModel {
 }
 
 impl LogModel {
-    pub fn new(values: Values) -> LogModel {
+    pub(crate) fn new(values: Values) -> LogModel {
         LogModel { values, states: vec![Groups::default()], committed: Default::default() }
     }
 
@@ -31,7 +31,7 @@ impl LogModel {
         self.states.last().unwrap()
     }
 
-    pub fn recover(&mut self, child: &mut Child) -> Result<(), Crashed> {
+    pub(crate) fn recover(&mut self, child: &mut Child) -> Result<(), Crashed> {
         let (found, committed): (Vec<_>, Vec<_>) = child.ask(&Request::ReadLog)?.log.into_iter().unzip();
         let Some(state) = self.states.iter().find(|state| state[..] == found).cloned() else {
             panic!("the log has recovered {found:?}\nbut it had acknowledged {:?}", self.states[0])
@@ -43,7 +43,7 @@ impl LogModel {
         Ok(())
     }
 
-    pub fn step(&mut self, child: &mut Child, random: &mut Rng) -> Result<(), Crashed> {
+    pub(crate) fn step(&mut self, child: &mut Child, random: &mut Rng) -> Result<(), Crashed> {
         if random.u8(..20) == 0 {
             let found: Vec<_> = child.ask(&Request::ReadLog)?.log.into_iter().map(|(it, _)| it).collect();
             assert_eq!(found, self.newest(), "queued changes are readable at once");
@@ -55,7 +55,7 @@ impl LogModel {
         self.submit(child, group, change, is_awaited)
     }
 
-    pub fn submit(
+    pub(crate) fn submit(
         &mut self,
         child: &mut Child,
         group: usize,

@@ -12,7 +12,8 @@ use nix::sys::ptrace;
 use nix::unistd::Pid;
 
 /// The calls that read a file, a directory or an inode.
-pub const READS: [c_long; 4] = [libc::SYS_read, libc::SYS_pread64, libc::SYS_getdents64, libc::SYS_statx];
+pub(crate) const READS: [c_long; 4] =
+    [libc::SYS_read, libc::SYS_pread64, libc::SYS_getdents64, libc::SYS_statx];
 const PATH_MAX_BYTES: usize = 512;
 
 /// The reads that fail after the first one, until the process ends.
@@ -23,7 +24,7 @@ enum Spread {
     Everywhere,
 }
 
-pub struct ReadFaults {
+pub(crate) struct ReadFaults {
     random: Rng,
     /// One in this many reads is the first to fail.
     odds: u32,
@@ -35,7 +36,7 @@ pub struct ReadFaults {
 }
 
 impl ReadFaults {
-    pub fn new(random: &mut Rng) -> ReadFaults {
+    pub(crate) fn new(random: &mut Rng) -> ReadFaults {
         let spreads = [Spread::Nowhere, Spread::Nowhere, Spread::SameFile, Spread::Everywhere];
         ReadFaults {
             random: random.fork(),
@@ -48,12 +49,18 @@ impl ReadFaults {
     }
 
     /// Returns whether at most one read fails.
-    pub fn is_passing(&self) -> bool {
+    pub(crate) fn is_passing(&self) -> bool {
         self.spread == Spread::Nowhere
     }
 
     /// Returns how the call at which `thread` has stopped must fail, if it reads below `root` and is chosen.
-    pub fn choose(&mut self, thread: Pid, number: c_long, arguments: [u64; 2], root: &Path) -> Option<Fault> {
+    pub(crate) fn choose(
+        &mut self,
+        thread: Pid,
+        number: c_long,
+        arguments: [u64; 2],
+        root: &Path,
+    ) -> Option<Fault> {
         let file = if number == libc::SYS_statx {
             path_at(thread, arguments[1])?
         } else {
@@ -83,13 +90,13 @@ fn path_at(thread: Pid, address: u64) -> Option<PathBuf> {
     std::str::from_utf8(path).ok().map(PathBuf::from)
 }
 
-pub struct Fault {
+pub(crate) struct Fault {
     is_partial: bool,
 }
 
 impl Fault {
     /// Replaces the result of the call that `thread` is about to leave.
-    pub fn inject(&self, thread: Pid) -> nix::Result<()> {
+    pub(crate) fn inject(&self, thread: Pid) -> nix::Result<()> {
         let mut registers = ptrace::getregs(thread)?;
         #[cfg(target_arch = "x86_64")]
         let result = &mut registers.rax;

@@ -15,8 +15,8 @@ use crate::ROW_MAX_BYTES;
 use crate::space::blob_files::SEPARATE_FROM_BYTES;
 
 /// The tablets use the slots `0..SLOTS`.
-pub const SLOTS: u16 = 16;
-pub const ROWS_PER_SLOT: u8 = 20;
+pub(crate) const SLOTS: u16 = 16;
+pub(crate) const ROWS_PER_SLOT: u8 = 20;
 /// A row kind that belongs to a slot, and one that is private to a group.
 const SLOT_KIND: u8 = 4;
 const PRIVATE_KIND: u8 = 1;
@@ -37,38 +37,38 @@ static SOURCE: LazyLock<Bytes> = LazyLock::new(|| {
 const THRESHOLDS: [usize; 4] = [SEPARATE_FROM_BYTES as usize, 4096, 512 << 10, 1 << 20];
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Value {
+pub(crate) struct Value {
     offset: usize,
     length: usize,
 }
 
 /// The length and the checksum of a value.
-pub type Fingerprint = (usize, u32);
+pub(crate) type Fingerprint = (usize, u32);
 
-pub fn fingerprint(bytes: &[u8]) -> Fingerprint {
+pub(crate) fn fingerprint(bytes: &[u8]) -> Fingerprint {
     (bytes.len(), crc32fast::hash(bytes))
 }
 
 impl Value {
-    pub fn bytes(self) -> Bytes {
+    pub(crate) fn bytes(self) -> Bytes {
         SOURCE.slice(self.offset..self.offset + self.length)
     }
 
-    pub fn fingerprint(self) -> Fingerprint {
+    pub(crate) fn fingerprint(self) -> Fingerprint {
         fingerprint(&self.bytes())
     }
 }
 
 /// Draws the values of one seed. Most of them have one size, so that different files get equal totals.
 #[derive(Debug, Clone, Copy)]
-pub struct Values {
+pub(crate) struct Values {
     typical_bytes: usize,
     typical_percent: u8,
     is_compressible: bool,
 }
 
 impl Values {
-    pub fn new(random: &mut Rng) -> Values {
+    pub(crate) fn new(random: &mut Rng) -> Values {
         Values {
             typical_bytes: random.choice([100, 511, 512, 513, 1000, 4000, 4096, 9000]).unwrap(),
             typical_percent: random.choice([50, 90, 100, 100]).unwrap(),
@@ -76,7 +76,7 @@ impl Values {
         }
     }
 
-    pub fn draw(self, random: &mut Rng) -> Value {
+    pub(crate) fn draw(self, random: &mut Rng) -> Value {
         let length = match (random.u8(..100) < self.typical_percent, random.u16(..1000)) {
             (true, _) => self.typical_bytes,
             (_, 0..2) => THRESHOLDS[random.usize(2..4)] + random.usize(..3) - 1,
@@ -87,7 +87,7 @@ impl Values {
         self.of_length(length, random)
     }
 
-    pub fn of_length(self, length: usize, random: &mut Rng) -> Value {
+    pub(crate) fn of_length(self, length: usize, random: &mut Rng) -> Value {
         let half = if self.is_compressible { SOURCE_BYTES } else { 0 };
         Value { offset: half + random.usize(..SOURCE_BYTES - length), length }
     }
@@ -95,17 +95,17 @@ impl Values {
 
 /// A row: its slot, or `None` if it is private to its group, and its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Row(pub Option<u16>, pub u8);
+pub(crate) struct Row(pub Option<u16>, pub u8);
 
 impl Row {
     /// Returns all rows of these slots and the private rows, in key order.
-    pub fn all(slots: RangeInclusive<u16>) -> impl Iterator<Item = Row> {
+    pub(crate) fn all(slots: RangeInclusive<u16>) -> impl Iterator<Item = Row> {
         let of_slots = slots.flat_map(|slot| (0..ROWS_PER_SLOT).map(move |number| Row(Some(slot), number)));
         (0..PRIVATE_ROWS).map(|number| Row(None, number)).chain(of_slots)
     }
 
     /// Returns the row's key. One row has the longest key that the store accepts.
-    pub fn key(self) -> Vec<u8> {
+    pub(crate) fn key(self) -> Vec<u8> {
         let mut key = match self.0 {
             Some(slot) => [&[SLOT_KIND][..], &slot.to_be_bytes(), &[self.1]].concat(),
             None => vec![PRIVATE_KIND, self.1],
@@ -116,7 +116,7 @@ impl Row {
         key
     }
 
-    pub fn of(key: &[u8]) -> Row {
+    pub(crate) fn of(key: &[u8]) -> Row {
         let row = match *key {
             [SLOT_KIND, high, low, number, ..] => Row(Some(u16::from_be_bytes([high, low])), number),
             [PRIVATE_KIND, number] => Row(None, number),
@@ -127,11 +127,11 @@ impl Row {
     }
 }
 
-pub type Content = BTreeMap<Row, Fingerprint>;
+pub(crate) type Content = BTreeMap<Row, Fingerprint>;
 
 /// An operation on the store. Applied positions are numbers, and each is used only once in a run.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum StoreRequest {
+pub(crate) enum StoreRequest {
     Create {
         tablet: u16,
     },
@@ -184,7 +184,7 @@ pub enum StoreRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub enum LogChange {
+pub(crate) enum LogChange {
     Append { first: u64, payloads: Vec<Value> },
     Vote(Value),
     Committed(Value),
@@ -194,7 +194,7 @@ pub enum LogChange {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Request {
+pub(crate) enum Request {
     Open,
     /// Opens the log without the store.
     OpenLog,
@@ -217,7 +217,7 @@ pub enum Request {
 
 /// The state of a tablet or of a snapshot, as the child has read it.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct ReadBack {
+pub(crate) struct ReadBack {
     pub applied: u64,
     pub membership: u64,
     pub scanned: Content,
@@ -227,14 +227,14 @@ pub struct ReadBack {
 
 /// The state of a group in the log, without its commit position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LoggedGroup {
+pub(crate) struct LoggedGroup {
     pub vote: Option<Fingerprint>,
     pub purged: Option<(u64, Fingerprint)>,
     pub entries: BTreeMap<u64, Fingerprint>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Reply {
+pub(crate) struct Reply {
     /// The durable applied position of every open tablet.
     pub durable: BTreeMap<u16, u64>,
     pub reading: ReadBack,
@@ -242,12 +242,12 @@ pub struct Reply {
     pub log: Vec<(LoggedGroup, Option<Fingerprint>)>,
 }
 
-pub fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+pub(crate) fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
     let bytes = postcard::to_vec(message).unwrap();
     socket.write_all(&[&(bytes.len() as u32).to_le_bytes()[..], &bytes].concat())
 }
 
-pub fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> io::Result<T> {
+pub(crate) fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> io::Result<T> {
     let mut length = [0; 4];
     socket.read_exact(&mut length)?;
     let mut bytes = vec![0; u32::from_le_bytes(length) as usize];

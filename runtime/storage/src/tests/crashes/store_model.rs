@@ -68,7 +68,7 @@ enum Step {
     Read,
 }
 
-pub struct StoreModel {
+pub(crate) struct StoreModel {
     values: Values,
     /// Each step, as often as it is likely. The weights differ between seeds, because some faults need a long
     /// time without some operation, such as a compaction.
@@ -85,7 +85,7 @@ pub struct StoreModel {
 }
 
 impl StoreModel {
-    pub fn new(values: Values, random: &mut Rng) -> StoreModel {
+    pub(crate) fn new(values: Values, random: &mut Rng) -> StoreModel {
         use Step::*;
         let mut steps = [[Commit; 12].as_slice(), &[Ingest; 8], &[Create, Create, Read]].concat();
         for step in [Drop, Split, Install, Install, Snapshot, Reclaim, Merge, Release] {
@@ -129,7 +129,7 @@ impl StoreModel {
     }
 
     /// Checks the store after it has opened, and continues from the states that it has recovered.
-    pub fn recover(&mut self, child: &mut Child) -> Result<(), Crashed> {
+    pub(crate) fn recover(&mut self, child: &mut Child) -> Result<(), Crashed> {
         (self.installing, self.snapshots) = (None, VecDeque::new());
         let found = child.ask(&Request::ReadLog)?.durable;
         for (tablet, known) in &mut self.tablets {
@@ -166,12 +166,12 @@ impl StoreModel {
     }
 
     /// Compacts all tables, which removes the blob files that count as dead, and reads every tablet.
-    pub fn compact_and_compare(&mut self, child: &mut Child) -> Result<(), Crashed> {
+    pub(crate) fn compact_and_compare(&mut self, child: &mut Child) -> Result<(), Crashed> {
         self.ask(child, StoreRequest::Merge)?;
         self.open_tablets().into_iter().try_for_each(|tablet| self.read(child, tablet))
     }
 
-    pub fn step(&mut self, child: &mut Child, random: &mut Rng) -> Result<(), Crashed> {
+    pub(crate) fn step(&mut self, child: &mut Child, random: &mut Rng) -> Result<(), Crashed> {
         let (step, open) = (self.steps[random.usize(..self.steps.len())], self.open_tablets());
         let request = match (step, random.choice(open.iter().copied())) {
             (Step::Create, _) | (_, None) => {

@@ -27,9 +27,9 @@ use super::disk_image::DiskImage;
 use super::read_faults::{Fault, READS, ReadFaults};
 use super::requests::{Reply, Request, receive, send};
 
-pub const DIRECTORY_VARIABLE: &str = "CRASH_TEST_DIRECTORY";
-pub const UNCHECKED_VARIABLE: &str = "CRASH_TEST_UNCHECKED";
-pub const READS_VARIABLE: &str = "CRASH_TEST_READS";
+pub(crate) const DIRECTORY_VARIABLE: &str = "CRASH_TEST_DIRECTORY";
+pub(crate) const UNCHECKED_VARIABLE: &str = "CRASH_TEST_UNCHECKED";
+pub(crate) const READS_VARIABLE: &str = "CRASH_TEST_READS";
 /// A child that takes this long for one request hangs.
 const REPLY_MAX: Duration = Duration::from_secs(300);
 
@@ -62,10 +62,10 @@ const NAME_CHANGES: &[c_long] = &[
 
 /// The tracer has killed the child, so the last request may or may not have taken effect.
 #[derive(Debug)]
-pub struct Crashed;
+pub(crate) struct Crashed;
 
 /// The running child process.
-pub struct Child {
+pub(crate) struct Child {
     socket: UnixStream,
     pid: Pid,
     stderr: File,
@@ -76,7 +76,7 @@ pub struct Child {
 }
 
 /// Makes the calling thread of the child, and all threads that it starts, stop at every file operation.
-pub fn submit(socket: &UnixStream, stops_at_reads: bool) {
+pub(crate) fn submit(socket: &UnixStream, stops_at_reads: bool) {
     send(socket, &gettid().as_raw()).unwrap();
     // Without a tracer, the filter would make the calls fail.
     receive::<()>(socket).unwrap();
@@ -96,7 +96,7 @@ pub fn submit(socket: &UnixStream, stops_at_reads: bool) {
 impl Child {
     /// Starts the child on `disk`. It is killed after `limit` file operations, if that is given. The
     /// `faults` hit the thread that executes the requests.
-    pub fn start(
+    pub(crate) fn start(
         disk: DiskImage,
         limit: Option<u64>,
         is_unchecked: bool,
@@ -133,7 +133,7 @@ impl Child {
     }
 
     /// Sends a request and returns the reply. Panics if the child fails or hangs.
-    pub fn ask(&mut self, request: &Request) -> Result<Reply, Crashed> {
+    pub(crate) fn ask(&mut self, request: &Request) -> Result<Reply, Crashed> {
         self.requests += 1;
         let error = match send(&self.socket, request).and_then(|()| receive(&self.socket)) {
             Ok(reply) => return Ok(reply),
@@ -150,7 +150,7 @@ impl Child {
     }
 
     /// Kills the child if it still runs, and returns its disk.
-    pub fn end(mut self) -> DiskImage {
+    pub(crate) fn end(mut self) -> DiskImage {
         self.stop();
         self.disk.take().unwrap()
     }

@@ -25,7 +25,7 @@ fn words(line: &str) -> Vec<Bytes> {
 }
 
 /// Parses a command, or a script of the form `KEY KEY: COMMAND; COMMAND`.
-pub fn operation(line: &str) -> Operation {
+pub(crate) fn operation(line: &str) -> Operation {
     if let Some((keys, source)) = line.split_once(": ") {
         let (keys, source) = (words(keys), Bytes::from(source.to_owned()));
         let key = keys.first().cloned().unwrap_or_default();
@@ -40,7 +40,7 @@ pub fn operation(line: &str) -> Operation {
 }
 
 /// Parses an operation, or a transaction whose operations are separated by `|`.
-pub fn request(namespace: &str, line: &str) -> Operations {
+pub(crate) fn request(namespace: &str, line: &str) -> Operations {
     let all: Vec<Operation> = line.split('|').map(operation).collect();
     let key = Key { namespace: namespace.parse().unwrap(), bytes: all[0].key.clone() };
     Operations { key, watched: (all.len() > 1).then(Vec::new), all }
@@ -48,7 +48,7 @@ pub fn request(namespace: &str, line: &str) -> Operations {
 
 /// A leader whose scripts return the answers of all their commands.
 #[derive(Default)]
-pub struct Lines(pub Option<Shortage>);
+pub(crate) struct Lines(pub Option<Shortage>);
 
 impl Leader for Lines {
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
@@ -75,7 +75,7 @@ fn open(rows: &Rows) -> Tablet {
 
 /// Three tablets. A clone serves as the drafts of an attempt.
 #[derive(Clone, Default)]
-pub struct Ring {
+pub(crate) struct Ring {
     tablets: [Rows; 3],
     pub now_ms: u64,
     /// The key events by channel. The order between keys is not defined across tablets.
@@ -87,7 +87,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    pub fn new(namespaces: &[&str]) -> Ring {
+    pub(crate) fn new(namespaces: &[&str]) -> Ring {
         let mut ring = Ring { now_ms: 1000, ..Ring::default() };
         let events = KeyEvents::parse(b"KAn", 0).unwrap();
         for place in 0..ring.tablets.len() {
@@ -126,11 +126,11 @@ impl Ring {
     }
 
     /// Applies a write on the ordinary path.
-    pub fn write(&mut self, write: Write) -> Reply {
+    pub(crate) fn write(&mut self, write: Write) -> Reply {
         self.apply(self.place_of(write.namespace(), &write.key().unwrap().bytes), write)
     }
 
-    pub fn in_one_slot(&mut self, request: Operations) -> Value {
+    pub(crate) fn in_one_slot(&mut self, request: Operations) -> Value {
         let Reply::Value(answer) = self.write(Write::Operations(Box::new(request))) else {
             panic!("no value")
         };
@@ -138,7 +138,11 @@ impl Ring {
     }
 
     /// Runs an operation as a draft or a part does.
-    pub fn step(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, ScriptAbort> {
+    pub(crate) fn step(
+        &mut self,
+        namespace: &Namespace,
+        operation: &Operation,
+    ) -> Result<Value, ScriptAbort> {
         assert!(operation.keys().all(|key| slot_of(namespace, key) == slot_of(namespace, &operation.key)));
         assert!(
             !matches!(operation.act, Act::Script(_) | Act::Namespace(_)) && !operation.act.has_patterns()
@@ -166,13 +170,13 @@ impl Ring {
     }
 
     /// Evaluates a request, and returns its result and its drafts.
-    pub fn attempt(&self, request: &Operations, leader: &Lines) -> (Result<Value, ScriptAbort>, Ring) {
+    pub(crate) fn attempt(&self, request: &Operations, leader: &Lines) -> (Result<Value, ScriptAbort>, Ring) {
         let mut drafts = Ring { changes: DraftChanges::default(), ..self.clone() };
         (evaluate(request, &mut drafts, leader), drafts)
     }
 
     /// Repeats the recorded calls, and keeps their changes if the used parts of all answers are the same.
-    pub fn commit(&mut self, drafts: &Ring) -> bool {
+    pub(crate) fn commit(&mut self, drafts: &Ring) -> bool {
         let mut next = self.clone();
         let is_same = drafts.recorded.iter().all(|(namespace, Call { operation, answer_use }, first)| {
             next.step(namespace, operation)
@@ -184,7 +188,7 @@ impl Ring {
         is_same
     }
 
-    pub fn across(&mut self, request: &Operations) -> Value {
+    pub(crate) fn across(&mut self, request: &Operations) -> Value {
         let (result, drafts) = self.attempt(request, &Lines(None));
         assert!(result.is_err() || self.commit(&drafts), "{request:?}");
         result.unwrap_or_else(|abort| Value::error(abort.0))

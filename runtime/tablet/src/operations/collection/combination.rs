@@ -16,7 +16,7 @@ const FIRST_PORTION_MEMBERS: usize = 16;
 const PORTION_MAX: usize = 1024;
 
 /// A member and its value: nothing in a set, the score in a sorted set.
-pub type Member = (Bytes, Bytes);
+pub(crate) type Member = (Bytes, Bytes);
 
 impl<R: Rows> View<'_, R> {
     /// Returns the members that all inputs have, in ascending order.

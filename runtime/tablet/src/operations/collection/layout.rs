@@ -21,21 +21,21 @@ use crate::tree::{Cursor, PageStore, Target, Tree};
 use crate::view::{KeyRow, View};
 
 /// A callback that receives a name and a value, and returns whether to continue.
-pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
+pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
 
 /// A collection that a command has opened. `close` writes its changed head back.
-pub struct OpenCollection {
+pub(crate) struct OpenCollection {
     pub key_row: KeyRow,
     pub head: Head,
     /// The common prefix of the collection's element rows.
     pub(crate) prefix: Prefix,
 }
 
-pub type Prefix = [u8; PREFIX_BYTES];
+pub(crate) type Prefix = [u8; PREFIX_BYTES];
 
 /// The place of one entry, from which a command reads it and then writes it without a second search. It is
 /// valid until the collection is changed.
-pub struct EntryCursor<'k> {
+pub(crate) struct EntryCursor<'k> {
     key: &'k [u8],
     place: Place,
 }
@@ -47,7 +47,7 @@ enum Place {
 }
 
 impl EntryCursor<'_> {
-    pub fn value(&self) -> Option<&[u8]> {
+    pub(crate) fn value(&self) -> Option<&[u8]> {
         match &self.place {
             Place::InTree(cursor) => cursor.value(),
             Place::InRow(value) => value.as_deref(),
@@ -55,7 +55,7 @@ impl EntryCursor<'_> {
     }
 
     /// The length of the key without its mark.
-    pub fn name_bytes(&self) -> usize {
+    pub(crate) fn name_bytes(&self) -> usize {
         self.key.len() - 1
     }
 }
@@ -93,7 +93,7 @@ fn read_page<R: Rows>(rows: &R, changes: &Overlay, row: &[u8]) -> Result<Option<
 }
 
 /// Builds the key of a collection's entry from its kind (see `head::marks`) and its name.
-pub fn entry_key(mark: u8, name: &[u8]) -> Vec<u8> {
+pub(crate) fn entry_key(mark: u8, name: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(1 + name.len());
     key.push(mark);
     key.extend_from_slice(name);
@@ -108,7 +108,7 @@ fn page_row(prefix: &Prefix, number: u64) -> [u8; PREFIX_BYTES + 1 + 8] {
 }
 
 impl OpenCollection {
-    pub fn new(key_row: KeyRow, head: Head) -> OpenCollection {
+    pub(crate) fn new(key_row: KeyRow, head: Head) -> OpenCollection {
         let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
         OpenCollection { key_row, head, prefix }
     }
@@ -120,7 +120,7 @@ impl OpenCollection {
     }
 
     /// Returns the collection's tree, or `None` if some entries still have rows of their own.
-    pub fn complete_tree(&self) -> Option<&Tree> {
+    pub(crate) fn complete_tree(&self) -> Option<&Tree> {
         self.head
             .contents
             .as_ref()
@@ -129,7 +129,7 @@ impl OpenCollection {
     }
 
     /// Returns the collection's tree, or `None` if an entry with this key still has a row of its own.
-    pub fn tree_for(&self, key: &[u8]) -> Option<&Tree> {
+    pub(crate) fn tree_for(&self, key: &[u8]) -> Option<&Tree> {
         let contents = self.head.contents.as_ref()?;
         contents.rows_from.as_ref().is_none_or(|first_row| key < first_row).then_some(&contents.tree)
     }
@@ -141,7 +141,7 @@ impl<R: Rows> View<'_, R> {
         move |number| read_page(self.rows, self.changes, &page_row(prefix, number))
     }
 
-    pub fn seek<'k>(&self, open: &OpenCollection, key: &'k [u8]) -> Result<EntryCursor<'k>, R::Error> {
+    pub(crate) fn seek<'k>(&self, open: &OpenCollection, key: &'k [u8]) -> Result<EntryCursor<'k>, R::Error> {
         let place = match open.tree_for(key) {
             Some(tree) => Place::InTree(tree.seek(&self.pages(&open.prefix), Target::Key(key))?),
             None => Place::InRow(self.row(&open.row(key))?),
@@ -149,7 +149,7 @@ impl<R: Rows> View<'_, R> {
         Ok(EntryCursor { key, place })
     }
 
-    pub fn entry_value(&self, open: &OpenCollection, key: &[u8]) -> Result<Option<Bytes>, R::Error> {
+    pub(crate) fn entry_value(&self, open: &OpenCollection, key: &[u8]) -> Result<Option<Bytes>, R::Error> {
         match open.tree_for(key) {
             Some(tree) => tree.get(&self.pages(&open.prefix), Target::Key(key)),
             None => self.row(&open.row(key)),
@@ -157,7 +157,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns the values of several elements. It is fastest if the names are in ascending order.
-    pub fn elements_named(
+    pub(crate) fn elements_named(
         &self,
         open: &OpenCollection,
         names: &[&[u8]],
@@ -176,7 +176,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Visits the elements with these ranks, which must ascend.
-    pub fn elements_ranked(
+    pub(crate) fn elements_ranked(
         &self,
         open: &OpenCollection,
         ranks: &[u64],
@@ -202,7 +202,7 @@ impl<R: Rows> View<'_, R> {
 
     /// Visits the collection's entries whose keys have a prefix, starting at the name `from`. A name is a key
     /// without the prefix. Fails as soon as `visit` has exceeded the command's memory budget.
-    pub fn each(
+    pub(crate) fn each(
         &self,
         open: &OpenCollection,
         prefix: &[u8],
@@ -223,7 +223,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Like `each`, but skips a number of entries first. A tree skips them without reading them.
-    pub fn each_after(
+    pub(crate) fn each_after(
         &self,
         open: &OpenCollection,
         prefix: &[u8],
@@ -243,7 +243,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Counts the entries with a prefix whose names are at least `from` and less than `to`.
-    pub fn count_between(
+    pub(crate) fn count_between(
         &self,
         open: &OpenCollection,
         prefix: &[u8],
@@ -291,7 +291,7 @@ impl<R: Rows> View<'_, R> {
 impl<R: Rows> ApplyContext<'_, R> {
     /// Writes the entry at a cursor, or removes it with `None`. It does not update the head's counts of
     /// elements.
-    pub fn write_entry(
+    pub(crate) fn write_entry(
         &mut self,
         open: &mut OpenCollection,
         cursor: EntryCursor<'_>,
@@ -309,7 +309,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Writes the entry with this key, or removes it with `None`.
-    pub fn set_entry(
+    pub(crate) fn set_entry(
         &mut self,
         open: &mut OpenCollection,
         key: &[u8],

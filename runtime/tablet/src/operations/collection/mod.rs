@@ -27,7 +27,7 @@ pub(crate) const INTSET_MAX_ELEMENTS: u64 = 512;
 impl<R: Rows> View<'_, R> {
     /// Opens the key's collection. Returns `None` if the key is absent, and `WRONGTYPE` if it holds another
     /// type.
-    pub fn open(&self, key: &Key, kind: CollectionKind) -> ActResult<Option<OpenCollection>, R> {
+    pub(crate) fn open(&self, key: &Key, kind: CollectionKind) -> ActResult<Option<OpenCollection>, R> {
         Ok(self.open_or_absent(key, kind)?.ok())
     }
 
@@ -45,19 +45,19 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
-    pub fn element(&self, open: &OpenCollection, name: &[u8]) -> Result<Option<Bytes>, R::Error> {
+    pub(crate) fn element(&self, open: &OpenCollection, name: &[u8]) -> Result<Option<Bytes>, R::Error> {
         self.entry_value(open, &entry_key(ELEMENT, name))
     }
 
     /// Applies `check_count` only while the tablet does not use trees. Releases before trees refuse some
     /// cheap commands on a large collection. Until the tablet uses trees, one of its replicas may run such a
     /// release, and all must decide alike (R1).
-    pub fn check_count_before_trees(&self, elements: u64) -> ActResult<(), R> {
+    pub(crate) fn check_count_before_trees(&self, elements: u64) -> ActResult<(), R> {
         if self.tablet.uses_trees() { Ok(()) } else { check_count(elements) }
     }
 
     /// Loads all names and values. The elements of a list have empty names.
-    pub fn elements(&self, open: &OpenCollection) -> ActResult<Vec<(Bytes, Bytes)>, R> {
+    pub(crate) fn elements(&self, open: &OpenCollection) -> ActResult<Vec<(Bytes, Bytes)>, R> {
         check_count(open.head.elements)?;
         let mut all = Vec::with_capacity(open.head.elements as usize);
         let mut load = |name: &[u8], value: &[u8]| {
@@ -77,7 +77,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads all names. An absent collection has none.
-    pub fn names(&self, open: Option<&OpenCollection>) -> ActResult<Vec<Bytes>, R> {
+    pub(crate) fn names(&self, open: Option<&OpenCollection>) -> ActResult<Vec<Bytes>, R> {
         let Some(open) = open else { return Ok(Vec::new()) };
         check_count(open.head.elements)?;
         let mut all = Vec::with_capacity(open.head.elements as usize);
@@ -89,7 +89,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads random names and values, as `XorshiftRng::ranks` chooses them. No other element is loaded.
-    pub fn drawn(
+    pub(crate) fn drawn(
         &self,
         open: Option<&OpenCollection>,
         seed: u64,
@@ -111,7 +111,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads every row of a collection except its head. The keys are returned without their common prefix.
-    pub fn all_rows(&self, key_row: &KeyRow, head: &Head) -> ActResult<Vec<(Vec<u8>, Bytes)>, R> {
+    pub(crate) fn all_rows(&self, key_row: &KeyRow, head: &Head) -> ActResult<Vec<(Vec<u8>, Bytes)>, R> {
         check_count(head.elements)?;
         let mut all = Vec::new();
         if head.is_single_row() {
@@ -128,14 +128,14 @@ impl<R: Rows> View<'_, R> {
 }
 
 /// Fails if an operation would work on more than `ELEMENTS_MAX` elements.
-pub fn check_count<E>(elements: u64) -> Result<(), super::EarlyExit<E>> {
+pub(crate) fn check_count<E>(elements: u64) -> Result<(), super::EarlyExit<E>> {
     if elements > ELEMENTS_MAX as u64 { fault(Fault::TooManyElements) } else { Ok(()) }
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Opens the key's collection, or creates an empty one if the key is absent. A new collection is stored
     /// only by `close`.
-    pub fn open_or_new(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
+    pub(crate) fn open_or_new(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
         let key_row = match self.view().open_or_absent(key, kind)? {
             Ok(open) => return Ok(open),
             Err(key_row) => key_row,
@@ -146,7 +146,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(OpenCollection::new(key_row, head))
     }
 
-    pub fn check_element(&self, name: &[u8], value: &[u8]) -> ActResult<(), R> {
+    pub(crate) fn check_element(&self, name: &[u8], value: &[u8]) -> ActResult<(), R> {
         let is_long = name.len() > KEY_MAX_BYTES;
         if is_long && self.tablet.replays(OldRule::SmallElements) {
             return fault(Fault::ElementTooLong);
@@ -156,7 +156,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Adds or replaces an element, and returns whether it is new.
-    pub fn put_element(
+    pub(crate) fn put_element(
         &mut self,
         open: &mut OpenCollection,
         name: &[u8],
@@ -166,7 +166,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes an element, and returns whether it existed.
-    pub fn remove_element(&mut self, open: &mut OpenCollection, name: &[u8]) -> ActResult<bool, R> {
+    pub(crate) fn remove_element(&mut self, open: &mut OpenCollection, name: &[u8]) -> ActResult<bool, R> {
         self.put_or_remove_element(open, name, None)
     }
 
@@ -183,7 +183,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Writes the element at a cursor, or removes it with `None`.
-    pub fn write_element_at(
+    pub(crate) fn write_element_at(
         &mut self,
         open: &mut OpenCollection,
         cursor: EntryCursor<'_>,
@@ -200,7 +200,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Writes the head of a changed collection with a new version. An empty collection is deleted, unless it
     /// is a stream.
-    pub fn close(&mut self, open: OpenCollection) {
+    pub(crate) fn close(&mut self, open: OpenCollection) {
         let OpenCollection { key_row, head, .. } = open;
         if head.elements == 0 && head.kind != CollectionKind::Stream {
             // Even an empty tree may have pages: a hash that was converted to a tree may still have a
@@ -223,7 +223,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes the key's current value of any type, and creates an empty collection.
-    pub fn open_replacing(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
+    pub(crate) fn open_replacing(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
         let key_row = self.find_row(key)?;
         self.remove(key_row);
         self.open_or_new(key, kind)
@@ -231,14 +231,14 @@ impl<R: Rows> ApplyContext<'_, R> {
 }
 
 /// A xorshift generator. The seed is part of the command, so every replica draws the same numbers.
-pub struct XorshiftRng(u64);
+pub(crate) struct XorshiftRng(u64);
 
 impl XorshiftRng {
-    pub fn new(seed: u64) -> XorshiftRng {
+    pub(crate) fn new(seed: u64) -> XorshiftRng {
         XorshiftRng(seed | 1)
     }
 
-    pub fn next_below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn next_below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
@@ -247,7 +247,7 @@ impl XorshiftRng {
 
     /// Returns up to `count` distinct random ranks below `length`. A negative count asks for that many ranks
     /// with repetitions allowed, as in `SRANDMEMBER`.
-    pub fn ranks(&mut self, length: u64, count: i64) -> Vec<u64> {
+    pub(crate) fn ranks(&mut self, length: u64, count: i64) -> Vec<u64> {
         let wanted = count.unsigned_abs().min(ELEMENTS_MAX as u64);
         if count < 0 && length > 0 {
             return (0..wanted).map(|_| self.next_below(length)).collect();

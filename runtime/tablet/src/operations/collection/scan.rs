@@ -39,7 +39,7 @@ const PARTS: u64 = 1 << 14;
 const SEARCH_MARGIN: u64 = 128;
 
 /// Names and values of elements, and the cursor that follows them.
-pub type ScanStep = (Vec<(Bytes, Bytes)>, Bytes);
+pub(crate) type ScanStep = (Vec<(Bytes, Bytes)>, Bytes);
 
 /// Hashes a name. The result is odd, and has 62 bits so that clients can parse it as a signed integer.
 fn hash(name: &[u8]) -> u64 {

@@ -17,7 +17,7 @@ const FIELD_LIST: u8 = 1;
 
 /// Sorts the changed elements of a hash, so that they turn the stored order `old` into `new`. Returns `None`
 /// if no sorting can do that, because a field has moved or none of the earlier fields is left.
-pub fn sorted_changes(mut elements: Vec<Element>, old: &[u8], new: &[u8]) -> Option<Vec<Element>> {
+pub(crate) fn sorted_changes(mut elements: Vec<Element>, old: &[u8], new: &[u8]) -> Option<Vec<Element>> {
     let is_removed = |known: &[u8; 4]| {
         elements.iter().any(|element| matches!(element, Element::Remove(name) if digest(name) == *known))
     };
@@ -36,7 +36,7 @@ pub fn sorted_changes(mut elements: Vec<Element>, old: &[u8], new: &[u8]) -> Opt
 }
 
 /// Returns the remaining fields if the cursor is a result of [`View::copy_fields`] that lists them.
-pub fn listed_fields(cursor: &[u8]) -> Option<Vec<Bytes>> {
+pub(crate) fn listed_fields(cursor: &[u8]) -> Option<Vec<Bytes>> {
     unpack(cursor.strip_prefix(&[FIELD_LIST])?, "cursor").ok()
 }
 

@@ -29,7 +29,7 @@ use crate::stop::ActResult;
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies a packed [`LayoutWrite`].
-    pub fn change_layout(&mut self, packed: &[u8]) -> Result<LayoutReply, R::Error> {
+    pub(crate) fn change_layout(&mut self, packed: &[u8]) -> Result<LayoutReply, R::Error> {
         let write: LayoutWrite = match unpack(packed, "layout write") {
             Ok(write) => write,
             Err(bad) => return Ok(LayoutReply::Refused(bad.to_string())),

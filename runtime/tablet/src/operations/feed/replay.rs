@@ -48,7 +48,7 @@ impl Tablet {
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies a write of the driver. See [`StandbyWrite`] for the replies.
-    pub fn standby(&mut self, write: &StandbyWrite) -> Result<Reply, R::Error> {
+    pub(crate) fn standby(&mut self, write: &StandbyWrite) -> Result<Reply, R::Error> {
         self.use_capability(Capability::Standby);
         let mut state = self.tablet.standby.take().unwrap_or_default();
         let limit = std::mem::replace(&mut self.tablet.value_max_bytes, VALUE_MAX_BYTES_LIMIT);

@@ -28,7 +28,7 @@ const ELEMENT_BYTES: u64 = 8;
 
 /// The shorter descriptions of an entry's large keys.
 #[derive(Debug, Default)]
-pub struct Shortcuts {
+pub(crate) struct Shortcuts {
     /// One swap for each renamed key. They precede all other changes of the entry.
     pub swaps: Vec<Change>,
     /// The edits that replace the changes of these keys.
@@ -60,7 +60,7 @@ impl Sources {
 
 /// Returns whether a shortcut is worth looking for, given a data row and its head. A collection that has no
 /// page has none.
-pub fn is_large(value: &[u8], head: Option<&Head>) -> bool {
+pub(crate) fn is_large(value: &[u8], head: Option<&Head>) -> bool {
     match head {
         Some(head) => {
             !head.is_single_row() && head.counted_bytes() + head.elements * ELEMENT_BYTES > LARGE_BYTES

@@ -14,7 +14,7 @@ const BEFORE: usize = 0;
 const AFTER: usize = 1;
 
 /// A tree before and after one log entry.
-pub struct TreeVersions {
+pub(crate) struct TreeVersions {
     pub roots: [Page; 2],
     /// The pages that the entry wrote or removed, by number.
     pub pages: BTreeMap<u64, [Option<Page>; 2]>,
@@ -40,7 +40,7 @@ impl TreeVersions {
 
     /// Returns the written entries in key order, followed by the removed entries in reverse key order. With
     /// this order, a stream's consumer group is created before its consumers and removed after them.
-    pub fn changed_entries(&self) -> Vec<(&[u8], Option<&[u8]>)> {
+    pub(crate) fn changed_entries(&self) -> Vec<(&[u8], Option<&[u8]>)> {
         let mut before = self.changed_leaf_items(BEFORE).into_iter().peekable();
         let (mut written, mut removed) = (Vec::new(), Vec::new());
         for (key, value) in self.changed_leaf_items(AFTER) {
@@ -57,7 +57,7 @@ impl TreeVersions {
     }
 
     /// Returns the old and the new value of an entry, if the entry has changed. An absent entry is empty.
-    pub fn changed_values(&self, key: &[u8]) -> Option<[&[u8]; 2]> {
+    pub(crate) fn changed_values(&self, key: &[u8]) -> Option<[&[u8]; 2]> {
         let [old, new] = [BEFORE, AFTER].map(|side| {
             let found = self.changed_leaf_items(side).into_iter().find(|(known, _)| *known == key);
             found.map_or(&[][..], |(_, value)| value)
@@ -67,7 +67,7 @@ impl TreeVersions {
 
     /// Returns the insertions and removals that turn the old list into the new one. `read` reads the pages
     /// that have not changed.
-    pub fn list_changes<E: From<BadBytes>>(&self, read: ReadPage<'_, E>) -> Result<Vec<Element>, E> {
+    pub(crate) fn list_changes<E: From<BadBytes>>(&self, read: ReadPage<'_, E>) -> Result<Vec<Element>, E> {
         // Replacing an element with one of the same size changes no page above its leaf. Only then does the
         // walk have to read the unchanged inner pages to find that leaf.
         let (before, after) = match (self.spans::<E>(BEFORE, None)?, self.spans::<E>(AFTER, None)?) {

@@ -7,7 +7,7 @@ mod sort;
 use bytes::Bytes;
 use dkc_kv::operation::{ExpireCondition, KeyAct};
 use dkc_kv::{Expiry, Fault, Key, Value};
-pub use sort::{PatternTarget, pattern_target};
+pub(crate) use sort::{PatternTarget, pattern_target};
 
 use super::{ActResult, fault, key_of, misrouted_error};
 use crate::Rows;

@@ -14,7 +14,7 @@ use crate::operations::{ActResult, fault, key_of, refuse};
 use crate::view::View;
 
 /// The meaning of a `BY` or `GET` pattern for one element.
-pub enum PatternTarget<'p> {
+pub(crate) enum PatternTarget<'p> {
     /// The pattern names no key, and has this value.
     Known(Option<Bytes>),
     /// A string, or a field of a hash.
@@ -22,7 +22,7 @@ pub enum PatternTarget<'p> {
     TooLong,
 }
 
-pub fn pattern_target<'p>(pattern: &'p [u8], element: &Bytes) -> PatternTarget<'p> {
+pub(crate) fn pattern_target<'p>(pattern: &'p [u8], element: &Bytes) -> PatternTarget<'p> {
     let Some(star) = memchr::memchr(b'*', pattern) else {
         return PatternTarget::Known((pattern == b"#").then(|| element.clone()));
     };

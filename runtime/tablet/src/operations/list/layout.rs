@@ -20,7 +20,7 @@ const POSITION_BYTES: usize = 8;
 
 /// A change at one index of a list.
 #[derive(Clone, Copy)]
-pub enum Change<'a> {
+pub(crate) enum Change<'a> {
     Insert(&'a [u8]),
     Replace(&'a [u8]),
     Remove,

@@ -24,16 +24,16 @@ use crate::view::View;
 const ORDERED_SCAN_MAX: u64 = 128;
 
 /// Builds the name of a member's entry in the index by score.
-pub fn by_score(score: f64, member: &[u8]) -> Vec<u8> {
+pub(crate) fn by_score(score: f64, member: &[u8]) -> Vec<u8> {
     [&encode_score(score), member].concat()
 }
 
-pub fn score_of(value: &[u8]) -> f64 {
+pub(crate) fn score_of(value: &[u8]) -> f64 {
     f64::from_be_bytes(value.first_chunk().copied().unwrap_or_default())
 }
 
 /// Builds an answer that lists the members, each followed by its score if `with_scores` is set.
-pub fn answer(elements: Vec<(Bytes, f64)>, with_scores: bool) -> Value {
+pub(crate) fn answer(elements: Vec<(Bytes, f64)>, with_scores: bool) -> Value {
     if !with_scores {
         return Value::texts(elements.into_iter().map(|(member, _)| member));
     }

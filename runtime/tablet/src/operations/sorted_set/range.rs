@@ -197,7 +197,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 /// Decodes a score that `ordered` has encoded.
-pub fn decode_score(bytes: [u8; 8]) -> f64 {
+pub(crate) fn decode_score(bytes: [u8; 8]) -> f64 {
     let bits = u64::from_be_bytes(bytes);
     f64::from_bits(if bits >> 63 == 1 { bits & !(1 << 63) } else { !bits })
 }

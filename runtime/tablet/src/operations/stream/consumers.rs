@@ -24,7 +24,7 @@ const EMPTY_READ_INTERVAL_MS: u64 = 1000;
 
 /// The time at which a consumer was last active, which a [`StreamPart`] lacks.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct ConsumerActivity {
+pub(crate) struct ConsumerActivity {
     group: Bytes,
     name: Bytes,
     activity: Activity,

@@ -20,7 +20,7 @@ use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, misrouted_error, ref
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                       option to create an empty stream automatically.";
 /// Ends the error `NOGROUP` of `XREADGROUP`.
-pub const READ_GROUP_SUFFIX: &str = " in XREADGROUP with GROUP option";
+pub(crate) const READ_GROUP_SUFFIX: &str = " in XREADGROUP with GROUP option";
 /// `XAUTOCLAIM` examines up to `COUNT` times this many pending entries.
 const ATTEMPTS_PER_CLAIM: u64 = 10;
 

@@ -11,14 +11,14 @@ mod rows;
 mod transfer;
 
 use bytes::Bytes;
-pub use consumers::ConsumerActivity;
+pub(crate) use consumers::ConsumerActivity;
 use dkc_kv::codec::pack;
 use dkc_kv::operation::StreamAct;
 use dkc_kv::operation::stream::{IdRange, StreamId};
 use dkc_kv::{Key, Value};
-pub use groups::READ_GROUP_SUFFIX;
+pub(crate) use groups::READ_GROUP_SUFFIX;
 use rows::{Group, entry_values, keyed_answer};
-pub use transfer::stream_part_id;
+pub(crate) use transfer::stream_part_id;
 
 use super::{ActResult, key_of, misrouted_error};
 use crate::Rows;

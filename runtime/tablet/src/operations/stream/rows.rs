@@ -31,7 +31,7 @@ use crate::operations::{ActResult, EarlyExit, fault};
 use crate::view::View;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct State {
+pub(crate) struct State {
     /// The id of the oldest entry, or 0-0 if the stream is empty. Reads start here, so that they skip the
     /// tombstones that the store keeps for the rows of trimmed entries.
     pub first: StreamId,
@@ -43,13 +43,13 @@ pub struct State {
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct Group {
+pub(crate) struct Group {
     pub last: StreamId,
     pub entries_read: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct Consumer {
+pub(crate) struct Consumer {
     pub seen_ms: u64,
     pub pending: u64,
     /// The default is not stored, so that the replay of an old log gives the same bytes as before (R1).
@@ -58,7 +58,7 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    pub fn active_ms(&self) -> Option<u64> {
+    pub(crate) fn active_ms(&self) -> Option<u64> {
         match self.activity {
             Activity::WhenSeen => Some(self.seen_ms),
             Activity::Never => None,
@@ -69,7 +69,7 @@ impl Consumer {
 
 /// The last time that a consumer got a pending entry.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub enum Activity {
+pub(crate) enum Activity {
     #[default]
     WhenSeen,
     Never,
@@ -88,7 +88,7 @@ impl Activity {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct PendingEntry {
+pub(crate) struct PendingEntry {
     pub consumer: Bytes,
     pub delivered_ms: u64,
     pub deliveries: u64,
@@ -97,25 +97,25 @@ pub struct PendingEntry {
 /// A consumer's pending entries are read from the index by consumer this many at a time.
 const PENDING_PORTION: u64 = 1024;
 
-pub type Entry = (StreamId, Vec<Bytes>);
+pub(crate) type Entry = (StreamId, Vec<Bytes>);
 
-pub struct Stream {
+pub(crate) struct Stream {
     pub open: OpenCollection,
     pub state: State,
 }
 
 impl Stream {
-    pub fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         self.open.head.elements
     }
 
     /// Whether `XDEL` may have left a gap at or after this id.
-    pub fn has_holes_from(&self, id: StreamId) -> bool {
+    pub(crate) fn has_holes_from(&self, id: StreamId) -> bool {
         self.length() > 0 && self.state.deleted_max >= self.state.first.max(id)
     }
 
     /// Returns the number of entries that were ever added up to this id, if that can be determined.
-    pub fn added_until(&self, id: StreamId) -> Option<u64> {
+    pub(crate) fn added_until(&self, id: StreamId) -> Option<u64> {
         let State { first, last, added, deleted_max } = self.state;
         if added == 0 || id == last || (self.length() == 0 && id < last) {
             return Some(added);
@@ -127,12 +127,12 @@ impl Stream {
 
 /// Builds the key of a collection entry that belongs to a consumer group, such as a consumer or a pending
 /// entry.
-pub fn key_in(mark: u8, group: &[u8], name: &[u8]) -> Vec<u8> {
+pub(crate) fn key_in(mark: u8, group: &[u8], name: &[u8]) -> Vec<u8> {
     [&[mark], &(group.len() as u16).to_be_bytes()[..], group, name].concat()
 }
 
 /// Splits an entry's name into the group and the rest.
-pub fn split_group(name: &[u8]) -> (&[u8], &[u8]) {
+pub(crate) fn split_group(name: &[u8]) -> (&[u8], &[u8]) {
     let split = name.split_first_chunk();
     split
         .and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()))
@@ -144,11 +144,11 @@ fn consumer_index_key(group: &[u8], consumer: &[u8], id: &[u8]) -> Vec<u8> {
     key_in(BY_CONSUMER, group, &[&(consumer.len() as u16).to_be_bytes(), consumer, id].concat())
 }
 
-pub fn name_of(id: StreamId) -> [u8; 16] {
+pub(crate) fn name_of(id: StreamId) -> [u8; 16] {
     id.number().to_be_bytes()
 }
 
-pub fn id_of(name: &[u8]) -> StreamId {
+pub(crate) fn id_of(name: &[u8]) -> StreamId {
     StreamId::of_number(name.first_chunk().map_or(0, |name| u128::from_be_bytes(*name)))
 }
 
@@ -156,30 +156,30 @@ fn invert_id(id: StreamId) -> StreamId {
     StreamId::of_number(!id.number())
 }
 
-pub fn id_value(id: StreamId) -> Value {
+pub(crate) fn id_value(id: StreamId) -> Value {
     let [(ms, ms_at), (sequence, sequence_at)] = [id.0, id.1].map(decimal);
     Value::Text([&ms[ms_at..], b"-", &sequence[sequence_at..]].concat().into())
 }
 
-pub fn entry_value((id, fields): Entry) -> Value {
+pub(crate) fn entry_value((id, fields): Entry) -> Value {
     Value::Array(vec![id_value(id), Value::texts(fields)])
 }
 
-pub fn entry_values(entries: Vec<Entry>) -> Value {
+pub(crate) fn entry_values(entries: Vec<Entry>) -> Value {
     Value::Array(entries.into_iter().map(entry_value).collect())
 }
 
 /// Builds the answer of `XREAD` or `XREADGROUP` from alternating keys and entry lists.
-pub fn keyed_answer(found: Vec<Value>) -> Value {
+pub(crate) fn keyed_answer(found: Vec<Value>) -> Value {
     if found.is_empty() { Value::NilArray } else { Value::Keyed(found) }
 }
 
 /// Returns an upper bound on the bytes that an entry counts against the limit on an answer.
-pub fn answer_bytes(fields: &[Bytes]) -> usize {
+pub(crate) fn answer_bytes(fields: &[Bytes]) -> usize {
     (5 + fields.len()) * size_of::<Value>() + fields.iter().map(Bytes::len).sum::<usize>()
 }
 
-pub fn check_name<E>(name: &[u8]) -> Result<(), EarlyExit<E>> {
+pub(crate) fn check_name<E>(name: &[u8]) -> Result<(), EarlyExit<E>> {
     if name.len() > NAME_MAX_BYTES { fault(Fault::ElementTooLong) } else { Ok(()) }
 }
 

@@ -16,7 +16,7 @@ use crate::operations::{ActResult, refuse};
 use crate::view::View;
 
 /// Identifies the part that an entry of a stream holds.
-pub fn stream_part_id(mark: u8, name: &[u8]) -> StreamPartId {
+pub(crate) fn stream_part_id(mark: u8, name: &[u8]) -> StreamPartId {
     let ((group, rest), copy) = (split_group(name), Bytes::copy_from_slice);
     match mark {
         ELEMENT => StreamPartId::Entry(id_of(name)),
@@ -69,7 +69,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub fn check_parts(&self, parts: &[StreamPart<Bytes>]) -> ActResult<(), R> {
+    pub(crate) fn check_parts(&self, parts: &[StreamPart<Bytes>]) -> ActResult<(), R> {
         for part in parts {
             match part {
                 StreamPart::Entry { id, fields }
@@ -86,7 +86,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    pub fn import_stream(&mut self, key: &Key, parts: &[StreamPart<Bytes>]) -> ActResult<Value, R> {
+    pub(crate) fn import_stream(&mut self, key: &Key, parts: &[StreamPart<Bytes>]) -> ActResult<Value, R> {
         self.check_parts(parts)?;
         let mut stream = self.stream_or_new(key)?;
         for part in parts {
@@ -131,7 +131,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Applies changes from the change feed. The caller must write the head of the returned collection.
-    pub fn replay_stream(
+    pub(crate) fn replay_stream(
         &mut self,
         open: OpenCollection,
         elements: &[Element],

@@ -11,13 +11,13 @@ use dkc_kv::operation::{BitField, BitFieldAct, Overflow};
 use super::bits;
 
 /// Returns the length that a string needs to hold all fields that these actions write.
-pub fn bytes_written(acts: &[BitFieldAct]) -> u64 {
+pub(crate) fn bytes_written(acts: &[BitFieldAct]) -> u64 {
     let written = acts.iter().map(BitFieldAct::field).filter(|(is_write, _)| *is_write);
     written.map(|(_, field)| (field.offset + u64::from(field.bits)).div_ceil(8)).max().unwrap_or(0)
 }
 
 /// Returns the range of bytes that an action uses, and the action with its offset relative to that range.
-pub fn localize(act: &BitFieldAct) -> (Range<usize>, BitFieldAct) {
+pub(crate) fn localize(act: &BitFieldAct) -> (Range<usize>, BitFieldAct) {
     let mut act = *act;
     let (BitFieldAct::Get(field) | BitFieldAct::Set(field, ..) | BitFieldAct::Increment(field, ..)) =
         &mut act;
@@ -27,7 +27,7 @@ pub fn localize(act: &BitFieldAct) -> (Range<usize>, BitFieldAct) {
 }
 
 /// Carries out one action on a string. The string must be long enough for a write.
-pub fn carry_out(text: &mut [u8], act: &BitFieldAct) -> Value {
+pub(crate) fn carry_out(text: &mut [u8], act: &BitFieldAct) -> Value {
     match *act {
         BitFieldAct::Get(field) => Value::Integer(get(text, field)),
         BitFieldAct::Set(field, number, overflow) => {

@@ -9,13 +9,13 @@ use dkc_kv::operation::{BitOperator, Span};
 /// A search for a bit loads this many bytes first.
 const FIRST_STEP_BYTES: usize = 1024;
 
-pub fn get(text: &[u8], offset: u64) -> bool {
+pub(crate) fn get(text: &[u8], offset: u64) -> bool {
     let byte = usize::try_from(offset / 8).ok().and_then(|at| text.get(at));
     byte.is_some_and(|byte| byte & mask(offset) != 0)
 }
 
 /// Sets a bit within the text, and returns its previous value.
-pub fn set(text: &mut [u8], offset: u64, bit: bool) -> bool {
+pub(crate) fn set(text: &mut [u8], offset: u64, bit: bool) -> bool {
     let byte = &mut text[(offset / 8) as usize];
     let before = *byte & mask(offset) != 0;
     *byte = if bit { *byte | mask(offset) } else { *byte & !mask(offset) };
@@ -23,7 +23,7 @@ pub fn set(text: &mut [u8], offset: u64, bit: bool) -> bool {
 }
 
 /// Returns the range of the byte that holds a bit.
-pub fn byte_of(offset: u64) -> Range<usize> {
+pub(crate) fn byte_of(offset: u64) -> Range<usize> {
     let at = (offset / 8) as usize;
     at..at + 1
 }
@@ -33,7 +33,7 @@ fn mask(offset: u64) -> u8 {
 }
 
 /// Counts the ones in a string of this length. `load` returns a range of its bytes.
-pub fn count<E>(
+pub(crate) fn count<E>(
     length: usize,
     span: Option<Span>,
     in_bits: bool,
@@ -52,7 +52,7 @@ pub fn count<E>(
 /// Returns the offset of the first bit that equals `bit` in a string of this length, or -1. Without an `end`,
 /// the string counts as padded with zeros. `load` returns a range of its bytes. The ranges double in size, so
 /// an early match loads little.
-pub fn position<E>(
+pub(crate) fn position<E>(
     length: usize,
     bit: bool,
     start: Option<i64>,
@@ -89,7 +89,7 @@ fn span_of_position(span: Span, length: usize) -> Option<Range<usize>> {
 }
 
 /// Combines strings for `BITOP`. Shorter strings are padded with zeros.
-pub fn operate(operator: BitOperator, texts: &[Bytes]) -> Vec<u8> {
+pub(crate) fn operate(operator: BitOperator, texts: &[Bytes]) -> Vec<u8> {
     let length = texts.iter().map(Bytes::len).max().unwrap_or(0);
     let byte = |text: &Bytes, at: usize| text.get(at).copied().unwrap_or(0);
     let combine = |at: usize| {

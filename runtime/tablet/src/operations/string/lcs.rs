@@ -54,7 +54,7 @@ impl Lengths {
     }
 }
 
-pub fn longest(one: &[u8], other: &[u8]) -> Vec<u8> {
+pub(crate) fn longest(one: &[u8], other: &[u8]) -> Vec<u8> {
     let mut common = Vec::new();
     Lengths::compute(one, other).walk(one, other, |i, _| common.push(one[i]));
     common.reverse();
@@ -62,7 +62,7 @@ pub fn longest(one: &[u8], other: &[u8]) -> Vec<u8> {
 }
 
 /// Builds the answer of `LCS IDX`: the matches from last to first, and the total length.
-pub fn ranges(one: &[u8], other: &[u8], length_min: u64, with_length: bool) -> Value {
+pub(crate) fn ranges(one: &[u8], other: &[u8], length_min: u64, with_length: bool) -> Value {
     let lengths = Lengths::compute(one, other);
     let mut all: Vec<Match> = Vec::new();
     lengths.walk(one, other, |i, j| match all.last_mut() {

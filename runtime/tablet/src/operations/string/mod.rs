@@ -376,7 +376,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Builds the header for a write, with a new version and the current time.
-    pub fn new_header(&mut self, flags: u32, expires_at_ms: Option<u64>) -> RecordHeader {
+    pub(crate) fn new_header(&mut self, flags: u32, expires_at_ms: Option<u64>) -> RecordHeader {
         RecordHeader {
             flags,
             version: self.tablet.next_version(),

@@ -99,7 +99,9 @@ fn an_expired_key_is_removed_only_after_its_lock_ends() {
 #[test]
 fn more_locked_keys_than_one_batch_removes_do_not_stop_the_expiry_of_others() {
     let each = |line: &str| -> String {
-        (0..=crate::EXPIRE_PER_BATCH_MAX).map(|number| line.replace('#', &number.to_string())).collect()
+        (0..=crate::removal::EXPIRE_PER_BATCH_MAX)
+            .map(|number| line.replace('#', &number.to_string()))
+            .collect()
     };
     let mut group = Group::with("set free 1 px 6");
     group.run(&each("set {a}# 1 px 5; "));

@@ -8,7 +8,7 @@ use super::*;
 use crate::transactions::{LockPlan, LockRequest, Turn};
 
 /// Returns a tablet in state format 12, whose clock is at 1,000 ms.
-pub fn upgraded(lines: &str) -> Group {
+pub(crate) fn upgraded(lines: &str) -> Group {
     let mut group = Group::with(lines);
     start(&mut group, Capability::LargeElements);
     group
@@ -21,7 +21,7 @@ pub(super) fn start(group: &mut Group, capability: Capability) {
     write_changes(&mut group.rows, changes);
 }
 
-pub fn at(now_ms: u64) -> Terms {
+pub(crate) fn at(now_ms: u64) -> Terms {
     Terms { timing: Timing::new(now_ms, 100, true), slots: None }
 }
 

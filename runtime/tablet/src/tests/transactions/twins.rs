@@ -15,8 +15,9 @@ use dkc_kv::quota::{Policy, Quota};
 use dkc_kv::standby::{Mode, Settings, StandbyAction, StandbyWrite};
 
 use super::*;
+use crate::Split;
 use crate::data_rows::DataRows;
-use crate::{EXPIRE_PER_BATCH_MAX, Split};
+use crate::removal::EXPIRE_PER_BATCH_MAX;
 
 const DONE: LayoutReply = LayoutReply::Done(Vec::new());
 
