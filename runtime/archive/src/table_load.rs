@@ -106,7 +106,7 @@ fn encode_table(
         TableRecord { key: &sorted.key, value: &bytes_of(value)?, flags, expires_at_ms }.encode(&mut table);
     }
     let key = Key { namespace: namespace.clone(), bytes: Bytes::copy_from_slice(&strings.first()?.0.key) };
-    let write = Write::load_table(key, table.freeze());
+    let write = Write::LoadTable { key, table: table.freeze() };
     let mut command = BytesMut::with_capacity(write.payload_bytes() + dkc_tablet::batch::ITEM_REST_MAX_BYTES);
     encode_command(&Command::Write(write), &mut command);
     Some(Blob::from_bytes(&command))

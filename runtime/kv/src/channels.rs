@@ -115,6 +115,8 @@ pub enum LeaderQueryKind {
     /// Asks for how many milliseconds the namespace has certainly had no message. The reply is an integer.
     /// A server of wire version 21 refuses this query.
     QuietTime,
+    /// Asks whether the namespace has a twin. The reply is `OK` if so, and otherwise the namespace's quota.
+    HasTwin,
 }
 
 /// A position in a replica's record of changed keys.

@@ -25,7 +25,7 @@ pub use crate::writer::PutFields;
 use crate::writer::{put_bytes, put_namespace, put_option_u64, put_packed};
 use crate::{
     Adjustment, Command, Delta, Effects, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply,
-    StoreMode, Value, Write, tag,
+    StoreMode, Value, Write, stored_forms, tag,
 };
 
 /// Appends a command to `out`.
@@ -72,6 +72,8 @@ pub fn encode_reply(reply: &Reply, out: &mut BytesMut) {
             value.encode(out);
         }
         Reply::Keys { keys, next } => put_keys(keys, next.as_ref(), out),
+        Reply::Moved(moved) => put_keys(&[moved.to_string().into()], Some(&stored_forms::MOVED_CURSOR), out),
+        Reply::Switching => put_keys(&[], Some(&stored_forms::MOVED_CURSOR), out),
         Reply::Count { records, bytes } => {
             out.put_u8(tag::COUNTED);
             out.put_u64(*records);
@@ -110,9 +112,10 @@ fn encode_read(read: &Read, out: &mut BytesMut) {
             put_namespace(namespace, out);
         }
         Read::Standby => out.put_u8(tag::STANDBY_STATE),
+        Read::LayoutReport => encode_read(&stored_forms::scan_of_report(), out),
         Read::Channels(inquiry) => {
             out.put_u8(tag::CHANNELS);
-            put_packed(inquiry, out);
+            put_packed(&stored_forms::stored_query(inquiry), out);
         }
         Read::Operations(operations) => {
             out.put_u8(tag::READ_OPERATIONS);
@@ -189,8 +192,16 @@ pub fn encode_write(write: &Write, out: &mut BytesMut) {
             events.encode(out);
         }
         Write::Standby(write) => {
-            out.put_u8(write.tag());
+            out.put_u8(tag::STANDBY);
             put_packed(write, out);
+        }
+        Write::Layout(write) => {
+            out.put_u8(tag::LAYOUT);
+            put_packed(&stored_forms::note_of_layout(write), out);
+        }
+        Write::LoadTable { key, table } => {
+            out.put_u8(tag::OPERATIONS);
+            Operations::of_table(key, table).encode(out);
         }
         Write::Win { key, version } => {
             out.put_u8(tag::WIN);
@@ -358,16 +369,16 @@ impl Reader<'_> {
     pub fn command(&mut self) -> Result<Command, BadBytes> {
         Ok(match self.u8()? {
             tag::GET => Command::Read(Read::Get { key: self.key()? }),
-            tag::SCAN => Command::Read(Read::Scan {
+            tag::SCAN => Command::Read(stored_forms::read_of_scan(Read::Scan {
                 namespace: self.namespace()?,
                 after: self.bytes()?,
                 limit: self.u32()?,
-            }),
+            })),
             tag::COUNT => Command::Read(Read::Count { namespace: self.namespace()? }),
             tag::EXPIRING => Command::Read(Read::Expiring { namespace: self.namespace()? }),
             tag::STANDBY_STATE => Command::Read(Read::Standby),
             tag::EVICTED => Command::Read(Read::Evicted { namespace: self.namespace()? }),
-            tag::CHANNELS => Command::Read(Read::Channels(unpack(&self.bytes()?, "inquiry")?)),
+            tag::CHANNELS => Command::Read(stored_forms::read_of_query(unpack(&self.bytes()?, "inquiry")?)),
             tag::EFFECTS => return Err(self.bad("only leaders create effects")),
             tag::READ_OPERATIONS => {
                 let operations = Operations::decode(self)?;
@@ -404,14 +415,14 @@ impl Reader<'_> {
             tag::TOUCH => Write::Touch { key: self.key()?, expiry: self.expiry()? },
             tag::GET_AND_TOUCH => Write::GetAndTouch { key: self.key()?, expiry: self.expiry()? },
             tag::FLUSH => Write::Flush { namespace: self.namespace()?, after_ms: self.u64()? },
-            tag::OPERATIONS => Write::Operations(Box::new(Operations::decode(self)?)),
+            tag::OPERATIONS => stored_forms::write_of_operations(Operations::decode(self)?),
             tag::INVALIDATE => Write::Invalidate {
                 key: self.key()?,
                 version: self.option_u64()?,
                 expiry: self.option_expiry()?,
             },
             tag::NOTIFY => Write::Notify { namespace: self.namespace()?, events: KeyEvents::decode(self)? },
-            tag::STANDBY | tag::LAYOUT => Write::Standby(unpack(&self.bytes()?, "standby write")?),
+            tag::STANDBY | tag::LAYOUT => stored_forms::write_of_standby(unpack(&self.bytes()?, "standby write")?)?,
             tag::WIN => Write::Win { key: self.key()?, version: self.u64()? },
             tag::EFFECTS => Write::Effects(Box::new(Effects {
                 index: self.u64()?,
@@ -446,7 +457,7 @@ impl Reader<'_> {
             keys.push(self.bytes()?);
         }
         let next = if self.bool()? { Some(self.bytes()?) } else { None };
-        Ok(Reply::Keys { keys, next })
+        Ok(stored_forms::reply_of_page(keys, next))
     }
 
     /// Reads a reply with its tag. Keys and values are slices of the buffer.

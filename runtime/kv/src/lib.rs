@@ -35,7 +35,6 @@
 //! # Where to start reading
 //!
 //! 1. [`Command`], [`Write`] and [`Reply`] in this file are the types that travel through the whole system.
-//!    [`kind`] says what each one means.
 //! 2. [`operation`] defines the Redis commands, with one file for each data type.
 //! 3. [`value`] defines their replies and errors.
 //! 4. [`codec`] has the byte layout, and tests with the exact bytes that must stay readable.
@@ -57,7 +56,6 @@ pub mod expiry_counts;
 pub mod geo;
 pub mod glob;
 pub mod hyperloglog;
-pub mod kind;
 pub mod layout;
 pub mod logged_read;
 pub mod model;
@@ -207,6 +205,8 @@ pub enum Read {
     },
     /// Returns the tablet's packed [`standby::StandbyState`]. Only servers may send it.
     Standby,
+    /// Returns the tablet's packed [`layout::Report`]. It works in every mode of a standby.
+    LayoutReport,
 }
 
 /// A command that goes through the log.
@@ -303,6 +303,15 @@ pub enum Write {
     },
     /// Manages a standby cluster or its primary. Only servers may send it.
     Standby(Box<standby::StandbyWrite>),
+    /// Changes the links between twins, or fills a hidden twin. Only servers may send it.
+    Layout(Box<layout::LayoutWrite>),
+    /// Loads a sorted run of strings (`table.rs` in `dkc-tablet`).
+    LoadTable {
+        /// A key in the tablet and the namespace of the records.
+        key: Key,
+        /// The encoded records.
+        table: Bytes,
+    },
 }
 
 /// The arguments of [`Write::Adjust`].
@@ -347,7 +356,8 @@ impl Read {
             | Read::Count { .. }
             | Read::Evicted { .. }
             | Read::Expiring { .. }
-            | Read::Standby => None,
+            | Read::Standby
+            | Read::LayoutReport => None,
         }
     }
 }
@@ -376,6 +386,7 @@ impl Command {
                 | Read::Expiring { namespace },
             ) => namespace,
             Command::Read(Read::Standby) => standby::staging(),
+            Command::Read(Read::LayoutReport) => layout::records(),
             Command::Read(Read::Channels(inquiry)) => &inquiry.key.namespace,
             Command::Write(write) => write.namespace(),
         }
@@ -462,8 +473,10 @@ impl Write {
                 operations.check_limits()?;
                 OPERATIONS_MAX_BYTES
             }
-            // The primary has already accepted these values.
-            Write::Standby(_) => OPERATIONS_MAX_BYTES,
+            // The primary or the other twin has already accepted these values.
+            Write::Standby(_) | Write::Layout(_) => OPERATIONS_MAX_BYTES,
+            // The tablet checks each record.
+            Write::LoadTable { .. } => OPERATIONS_MAX_BYTES,
             _ => value_max_bytes,
         };
         let bytes = self.value_bytes();
@@ -486,6 +499,8 @@ impl Write {
                 effects.operations.payload_bytes() + effects.answer.as_ref().map_or(0, Value::size_bytes)
             }
             Write::Standby(write) => change::packed_bytes(write),
+            Write::Layout(write) => change::packed_bytes(write) + stored_forms::LAYOUT_WRAPPER_MAX_BYTES,
+            Write::LoadTable { key, table } => Operations::of_table(key, table).payload_bytes(),
             _ => 0,
         }
     }
@@ -511,11 +526,12 @@ impl Write {
             | Write::Touch { key, .. }
             | Write::GetAndTouch { key, .. }
             | Write::Invalidate { key, .. }
+            | Write::LoadTable { key, .. }
             | Write::Win { key, .. } => Some(key),
             Write::Operations(operations) => Some(&operations.key),
             Write::Effects(effects) => Some(&effects.operations.key),
             Write::Standby(write) => write.key(),
-            Write::Flush { .. } | Write::Notify { .. } => None,
+            Write::Flush { .. } | Write::Notify { .. } | Write::Layout(_) => None,
         }
     }
 
@@ -529,10 +545,11 @@ impl Write {
             | Write::Touch { key, .. }
             | Write::GetAndTouch { key, .. }
             | Write::Invalidate { key, .. }
+            | Write::LoadTable { key, .. }
             | Write::Win { key, .. } => &key.namespace,
             Write::Operations(operations) => &operations.key.namespace,
             Write::Effects(effects) => &effects.operations.key.namespace,
-            Write::Standby(_) => standby::staging(),
+            Write::Standby(_) | Write::Layout(_) => standby::staging(),
             Write::Flush { namespace, .. } | Write::Notify { namespace, .. } => namespace,
         }
     }
@@ -542,10 +559,12 @@ impl Write {
         let of_actions = match self {
             Write::Effects(effects) => effects.operations.capability().max(Capability::Scripts),
             Write::Operations(all) => all.capability(),
+            Write::LoadTable { key, table } => Operations::of_table(key, table).capability(),
             _ => Capability::Basic,
         };
         match self {
             Write::Standby(write) => write.capability(),
+            Write::Layout(_) => Capability::Standby,
             Write::Notify { .. } => Capability::Settings,
             // A replay of old entries must record only `Settings` for such a namespace (R1).
             write if write.namespace().is_settings() && of_actions < Capability::BASELINE => {
@@ -583,6 +602,7 @@ impl Write {
             Write::Adjust { adjustment, .. } => adjustment.initial.is_none(),
             Write::Operations(all) => !all.has(quota::may_grow),
             Write::Standby(write) => !write.may_grow(),
+            Write::Layout(write) => !matches!(write.action, layout::LayoutAction::Apply(_)),
             // The layout record must stay writable, so that a copy that has filled the disks can be aborted.
             Write::Store { key, .. } => key.namespace.as_str() == layout::RECORDS,
             _ => false,
@@ -593,6 +613,12 @@ impl Write {
     pub fn has_unnamed_keys(&self) -> bool {
         self.key().is_none()
             || matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Namespace(_))))
+    }
+
+    /// Returns whether the write comes from the driver of a standby or of a layout. Only servers may send it.
+    #[inline]
+    pub fn is_from_driver(&self) -> bool {
+        matches!(self, Write::Standby(_) | Write::Layout(_))
     }
 
     /// Returns whether a standby or a fenced cluster refuses the write.
@@ -682,6 +708,10 @@ pub enum Reply {
     WrongType,
     /// The result of [`Operations`].
     Value(Value),
+    /// The namespace is a hidden twin, and the sender must use the other.
+    Moved(Box<layout::Moved>),
+    /// Neither twin serves at the moment, so the sender must try again.
+    Switching,
 }
 
 impl Reply {

@@ -148,6 +148,5 @@ impl StandbyWrite {
     /// cluster can always be fenced or promoted.
     pub fn may_grow(&self) -> bool {
         matches!(self.action, StandbyAction::Stage(_, Some(_)) | StandbyAction::Apply(..))
-            || self.fills_a_twin()
     }
 }

@@ -63,7 +63,7 @@ pub fn write_reply(out: &mut BytesMut, reply: &Reply) {
             b"\r\n"
         }
         Reply::WrongType => WRONG_TYPE,
-        Reply::Record(_) | Reply::Keys { .. } | Reply::Count { .. } | Reply::OutOfRange | Reply::Value(_) => {
+        Reply::Record(_) | Reply::Keys { .. } | Reply::Count { .. } | Reply::OutOfRange | Reply::Value(_) | Reply::Moved(_) | Reply::Switching => {
             b"SERVER_ERROR this command has no such answer\r\n"
         }
     };

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
-use dkc_kv::kind::ReplyKind;
 use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
 use dkc_kv::{Reply, Value};
 use dkc_net::{BulkPermit, NetError, Sender};
@@ -306,9 +305,9 @@ pub fn limit_answer_size(answer: Answer, is_bounded: bool) -> Answer {
 /// Returns the answer for a tablet's reply, which may be the refusal of a hidden twin.
 #[inline]
 pub(crate) fn answer_with(reply: Reply) -> Answer {
-    match reply.kind() {
-        ReplyKind::Switching => Answer::Busy,
-        ReplyKind::Moved(moved) => Answer::Refused(moved.to_string()),
+    match reply {
+        Reply::Switching => Answer::Busy,
+        Reply::Moved(moved) => Answer::Refused(moved.to_string()),
         _ => Answer::Reply(reply),
     }
 }

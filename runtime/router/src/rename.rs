@@ -15,8 +15,8 @@ pub(super) fn may_follow(command: &Command) -> bool {
                 && (all.watched.is_none() || !all.has(|act| matches!(act, Act::Namespace(_))))
         }
         Command::Read(Read::Channels(query)) => !matches!(query.question, Listen(_) | Wait(_) | Changes(_)),
-        Command::Read(Read::Scan { .. } | Read::Standby) => false,
-        Command::Write(Write::Effects(_) | Write::Standby(_)) => false,
+        Command::Read(Read::Scan { .. } | Read::Standby | Read::LayoutReport) => false,
+        Command::Write(Write::Effects(_) | Write::Standby(_) | Write::Layout(_)) => false,
         _ => true,
     }
 }
@@ -49,6 +49,7 @@ pub(super) fn rename(command: &mut Command, new_name: &dyn Fn(&Namespace) -> Opt
             | Write::Touch { key, .. }
             | Write::GetAndTouch { key, .. }
             | Write::Invalidate { key, .. }
+            | Write::LoadTable { key, .. }
             | Write::Win { key, .. },
         ) => replace(&mut key.namespace),
         Command::Read(Read::Channels(query)) => replace(&mut query.key.namespace),
@@ -58,8 +59,8 @@ pub(super) fn rename(command: &mut Command, new_name: &dyn Fn(&Namespace) -> Opt
         | Command::Write(Write::Flush { namespace, .. } | Write::Notify { namespace, .. }) => {
             replace(namespace)
         }
-        Command::Read(Read::Scan { .. } | Read::Standby)
-        | Command::Write(Write::Effects(_) | Write::Standby(_)) => {}
+        Command::Read(Read::Scan { .. } | Read::Standby | Read::LayoutReport)
+        | Command::Write(Write::Effects(_) | Write::Standby(_) | Write::Layout(_)) => {}
     }
     has_changed
 }

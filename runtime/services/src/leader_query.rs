@@ -36,7 +36,7 @@ pub async fn answer(host: &dyn ServiceHost, inquiry: &LeaderQuery, now: u64, unt
         LeaderQueryKind::QuietTime => {
             Value::Integer(host.channels().quiet_time(namespace).as_millis() as i64)
         }
-        LeaderQueryKind::Quota => Value::Text(pack(&host.quotas().of(namespace))),
+        LeaderQueryKind::Quota | LeaderQueryKind::HasTwin => Value::Text(pack(&host.quotas().of(namespace))),
         query @ (LeaderQueryKind::Names(..)
         | LeaderQueryKind::Subscribers(..)
         | LeaderQueryKind::Patterns) => {

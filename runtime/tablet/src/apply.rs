@@ -9,7 +9,6 @@ use dkc_base::ids::Namespace;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::ring::upstream_marks::is_mark;
-use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::Serving;
 use dkc_kv::number::{CounterError, CounterUpdate};
 use dkc_kv::operation::transaction::{RESTART, TransactionStep};
@@ -217,20 +216,19 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// `None` if the write was carried out but its reply is not available.
     fn write(&mut self, write: &Write) -> Result<Option<Reply>, R::Error> {
-        let reply = match write.kind() {
-            WriteKind::Effects(effects) => {
+        let reply = match write {
+            Write::Effects(effects) => {
                 self.apply_effects(&effects.operations)?;
                 return Ok(effects.answer.clone().map(Reply::Value));
             }
-            WriteKind::Layout(packed) => self.change_layout(packed)?.to_reply(),
-            WriteKind::Standby(standby) => return self.standby(standby).map(Some),
+            Write::Layout(layout) => self.change_layout(layout)?.to_reply(),
+            Write::Standby(standby) => return self.standby(standby).map(Some),
             _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
-            WriteKind::LoadTable { table, .. } if !self.tablet.replays(OldRule::NoTables) => {
-                self.load_table(write.namespace(), table)?
+            Write::LoadTable { key, table } if self.tablet.replays(OldRule::NoTables) => {
+                return self.operations(&dkc_kv::Operations::of_table(key, table));
             }
-            WriteKind::Operations(all) | WriteKind::LoadTable { instead: all, .. } => {
-                return self.operations(all);
-            }
+            Write::LoadTable { key, table } => self.load_table(&key.namespace, table)?,
+            Write::Operations(all) => return self.operations(all),
             _ => self.plain_write(write)?,
         };
         let bytes = reply.value_bytes();
@@ -280,7 +278,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
                 self.flush(namespace, *after_ms);
                 Ok(Reply::Done)
             }
-            Write::Operations(_) | Write::Effects(_) | Write::Standby(_) => {
+            Write::Operations(_)
+            | Write::Effects(_)
+            | Write::Standby(_)
+            | Write::Layout(_)
+            | Write::LoadTable { .. } => {
                 unreachable!("`write` carries them out")
             }
             Write::Invalidate { key, version, expiry } => self.invalidate(key, *version, *expiry),

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::pack;
-use dkc_kv::kind::ReadKind;
 use dkc_kv::operation::{Act, NamespaceAct};
 use dkc_kv::{KEY_MAX_BYTES, Key, Operations, Read, Reply, Value};
 
@@ -31,7 +30,7 @@ pub(crate) fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Re
         Read::Get { key } => get(tablet, rows, key),
         Read::Operations(operations) => crate::operations::read(tablet, rows, operations),
         Read::Channels(_) => Ok(Reply::Number { value: 0, version: tablet.position() }),
-        _ if read.kind() == ReadKind::LayoutReport => Ok(tablet.layout_report().to_reply()),
+        Read::LayoutReport => Ok(tablet.layout_report().to_reply()),
         Read::Scan { namespace, after, limit } => scan(tablet, rows, namespace, after, *limit),
         Read::Evicted { namespace } => Ok(Reply::Count {
             records: tablet.namespaces.get(namespace).map_or(0, |state| state.evicted),

@@ -20,13 +20,13 @@ use crate::channels::{LeaderQuery, LeaderQueryKind};
 /// The value of [`Listen::after`](crate::channels::Listen::after) that asks for all messages since the
 /// namespace took over from its twin.
 pub const SINCE_SWITCH: u64 = u64::MAX;
-/// The key that turns the query for a quota into [`twin_query`].
+/// The key of [`twin_query`], which also identifies it on the wire.
 pub(crate) const TWIN_KEY: &[u8] = b"twin";
 
-/// Returns the query whose reply is `OK` if the namespace has a twin. Otherwise the reply is the quota.
+/// Returns the query [`LeaderQueryKind::HasTwin`].
 pub fn twin_query(namespace: &Namespace) -> LeaderQuery {
     let key = Key { namespace: namespace.clone(), bytes: TWIN_KEY.into() };
-    LeaderQuery { key, question: LeaderQueryKind::Quota }
+    LeaderQuery { key, question: LeaderQueryKind::HasTwin }
 }
 
 /// The name of the namespace with the records of layout changes. Only servers write to it.

@@ -13,7 +13,7 @@ use crate::events::KeyEvents;
 /// A write of a driver to one tablet. Only servers may send it. The reply is a [`LayoutReply`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutWrite {
-    /// The change to make. It comes first, so that the first byte tells whether the write adds data.
+    /// The change to make.
     pub action: LayoutAction,
     /// The namespaces concerned.
     pub twins: Twins,

@@ -1,22 +1,24 @@
-//! Translates between the views in [`crate::kind`] and the stored forms of commands that have no variant of
-//! their own. `operation/encoding.rs` does the same for actions.
+//! Defines the commands and replies that are encoded in the form of another one. `codec.rs` converts them, and
+//! `operation/encoding.rs` does the same for actions.
 //!
 //! | meaning | form |
 //! |---|---|
 //! | load a table | a transaction that watches a version which no key has |
 //! | a layout's write | a standby's note with a reserved epoch |
 //! | a layout's report, and the replies about layouts | a scan with a reserved cursor, and its page of keys |
+//! | the refusal of a hidden twin | a page of keys with an empty cursor |
 //! | whether a namespace has a twin | the query for its quota, with a reserved key |
 //! | a step's terms, check or draft | the key of the step's operation |
 //! | an attempt's part in a second namespace | the highest bit of the attempt's number |
 //!
 //! *Invariant:* these forms are in logs and sessions, so they never change. The list is closed, and a new
-//! command gets a variant.
+//! command gets a tag of its own.
 
 mod refusals;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
@@ -24,23 +26,22 @@ use dkc_base::ids::Namespace;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::channels::LeaderQueryKind;
-use crate::codec::{pack, unpack};
-use crate::kind::{ReadKind, ReplyKind, WriteKind};
+use crate::channels::{LeaderQuery, LeaderQueryKind};
+use crate::codec::{BadBytes, pack, unpack};
 use crate::layout::{LayoutReply, LayoutWrite, Moved, Report, Serving, TWIN_KEY, Twins, records};
 use crate::operation::evaluated::{Check, DraftCall};
 use crate::operation::terms::Terms;
 use crate::operation::transaction::{AttemptId, TransactionStep};
 use crate::operation::{Act, Content, KeyAct};
 use crate::standby::{StandbyAction, StandbyWrite};
-use crate::{Expiry, Key, Operation, Operations, Read, Reply, Write, tag};
+use crate::{Expiry, Key, Operation, Operations, Read, Reply, Write};
 
 /// The version that the load of a table watches. It is below those that `watches.rs` in `dkc-tablet`
 /// reserves.
 const TABLE_VERSION: u64 = (1 << 62) - 2;
 const LAYOUT_EPOCH: u64 = u64::MAX;
-/// The first byte of a packed [`LayoutWrite`] that applies changes.
-const LAYOUT_APPLY: u8 = 0;
+/// The epoch, the absent slots, the action's variant and the length of the note.
+pub(crate) const LAYOUT_WRAPPER_MAX_BYTES: usize = 10 + 1 + 1 + 4;
 /// The cursor of the scan that asks for a [`Report`]. It comes after all rows.
 const REPORT_CURSOR: &[u8] = b"\xffreport";
 /// The bit in the number of an attempt that marks its part in a second namespace.
@@ -49,94 +50,63 @@ const MOVED_START: &str = "namespace ";
 const MOVED_MIDDLE: &str = " has moved to ";
 const MOVED_END: &str = "; use that name, or a slave of dkc 0.4.0 or later";
 
-impl Write {
-    /// Returns what the write means.
-    #[inline]
-    pub fn kind(&self) -> WriteKind<'_> {
-        match self {
-            Write::Operations(all) => match (all.watched.as_deref(), &all.all[..]) {
-                (
-                    Some([(_, TABLE_VERSION)]),
-                    [
-                        Operation {
-                            act: Act::Key(KeyAct::Restore { content: Content::String(table), .. }),
-                            ..
-                        },
-                    ],
-                ) => WriteKind::LoadTable { table, instead: all },
-                _ => WriteKind::Operations(all),
-            },
-            Write::Effects(effects) => WriteKind::Effects(effects),
-            Write::Standby(write) => {
-                write.packed_layout().map_or(WriteKind::Standby(write), WriteKind::Layout)
-            }
-            _ => WriteKind::Plain,
-        }
-    }
-
-    /// Returns the write that loads a table into the tablet and the namespace of `key`.
-    pub fn load_table(key: Key, table: Bytes) -> Write {
-        let act = KeyAct::Restore { content: Content::String(table), expiry: Expiry::Never, replaces: false };
-        let all = vec![Operation { key: key.bytes.clone(), act: Act::Key(act) }];
+impl Operations {
+    /// Returns the stored form of [`Write::LoadTable`]. Applied as operations, it changes nothing.
+    pub fn of_table(key: &Key, table: &Bytes) -> Operations {
+        let content = Content::String(table.clone());
+        let act = Act::Key(KeyAct::Restore { content, expiry: Expiry::Never, replaces: false });
         let watched = Some(vec![(key.bytes.clone(), TABLE_VERSION)]);
-        Write::Operations(Box::new(Operations { key, watched, all }))
-    }
-
-    /// Returns whether the write comes from the driver of a standby or of a layout. Only servers may send it.
-    #[inline]
-    pub fn is_from_driver(&self) -> bool {
-        matches!(self, Write::Standby(_))
+        Operations { key: key.clone(), watched, all: vec![Operation { key: key.bytes.clone(), act }] }
     }
 }
 
-impl LayoutWrite {
-    /// Returns the write to send to the tablet.
-    pub fn to_write(&self) -> Write {
-        let action = StandbyAction::Note(pack(self));
-        Write::Standby(Box::new(StandbyWrite { epoch: LAYOUT_EPOCH, slots: None, action }))
+#[inline]
+pub(crate) fn write_of_operations(stored: Operations) -> Write {
+    match (stored.watched.as_deref(), &stored.all[..]) {
+        (
+            Some([(_, TABLE_VERSION)]),
+            [Operation { act: Act::Key(KeyAct::Restore { content: Content::String(table), .. }), .. }],
+        ) => Write::LoadTable { table: table.clone(), key: stored.key },
+        _ => Write::Operations(Box::new(stored)),
     }
 }
 
-impl StandbyWrite {
-    fn packed_layout(&self) -> Option<&Bytes> {
-        match &self.action {
-            StandbyAction::Note(packed) if self.epoch == LAYOUT_EPOCH => Some(packed),
-            _ => None,
+pub(crate) fn note_of_layout(write: &LayoutWrite) -> StandbyWrite {
+    StandbyWrite { epoch: LAYOUT_EPOCH, slots: None, action: StandbyAction::Note(pack(write)) }
+}
+
+pub(crate) fn write_of_standby(stored: Box<StandbyWrite>) -> Result<Write, BadBytes> {
+    match &stored.action {
+        StandbyAction::Note(packed) if stored.epoch == LAYOUT_EPOCH => {
+            unpack(packed, "layout write").map(Write::Layout)
         }
-    }
-
-    /// A layout's write has a tag of its own.
-    pub(crate) fn tag(&self) -> u8 {
-        if self.packed_layout().is_some() { tag::LAYOUT } else { tag::STANDBY }
-    }
-
-    pub(crate) fn fills_a_twin(&self) -> bool {
-        self.packed_layout().is_some_and(|packed| packed.starts_with(&[LAYOUT_APPLY]))
+        _ => Ok(Write::Standby(stored)),
     }
 }
 
-impl Read {
-    /// Returns what the read means.
-    #[inline]
-    pub fn kind(&self) -> ReadKind<'_> {
-        match self {
-            Read::Scan { limit: 0, .. } if *self == Report::read() => ReadKind::LayoutReport,
-            Read::Channels(query)
-                if query.question == LeaderQueryKind::Quota && query.key.bytes == TWIN_KEY =>
-            {
-                ReadKind::HasTwin(&query.key.namespace)
-            }
-            _ => ReadKind::Plain,
-        }
+pub(crate) fn scan_of_report() -> Read {
+    Read::Scan { namespace: records().clone(), after: Bytes::from_static(REPORT_CURSOR), limit: 0 }
+}
+
+pub(crate) fn read_of_scan(stored: Read) -> Read {
+    if stored == scan_of_report() { Read::LayoutReport } else { stored }
+}
+
+pub(crate) fn stored_query(query: &LeaderQuery) -> Cow<'_, LeaderQuery> {
+    if query.question != LeaderQueryKind::HasTwin {
+        return Cow::Borrowed(query);
     }
+    Cow::Owned(LeaderQuery { key: query.key.clone(), question: LeaderQueryKind::Quota })
+}
+
+pub(crate) fn read_of_query(mut stored: Box<LeaderQuery>) -> Read {
+    if stored.question == LeaderQueryKind::Quota && stored.key.bytes == TWIN_KEY {
+        stored.question = LeaderQueryKind::HasTwin;
+    }
+    Read::Channels(stored)
 }
 
 impl Report {
-    /// Returns the read that asks a tablet for its report. It works in every mode of a standby.
-    pub fn read() -> Read {
-        Read::Scan { namespace: records().clone(), after: Bytes::from_static(REPORT_CURSOR), limit: 0 }
-    }
-
     /// Packs the report.
     pub fn to_reply(&self) -> Reply {
         Reply::Keys { keys: vec![pack(self)], next: None }
@@ -165,37 +135,23 @@ fn unpack_reply<T: DeserializeOwned>(reply: &Reply) -> Option<T> {
     unpack(keys.first()?, "reply about a layout").ok()
 }
 
-impl Reply {
-    /// Returns what a tablet's reply means.
-    #[inline]
-    pub fn kind(&self) -> ReplyKind {
-        match text_of_move(self) {
-            None => ReplyKind::Plain,
-            Some(text) => {
-                str::from_utf8(text).ok().and_then(read_move).map_or(ReplyKind::Switching, ReplyKind::Moved)
-            }
-        }
-    }
-}
-
 impl Moved {
-    /// Returns the form in which a tablet reports the refusal to its server, and keeps it in a session. No
-    /// command can produce this reply, because a scan's cursor is never empty.
+    /// Returns the reply with which a tablet refuses a command for the hidden twin.
     pub fn to_reply(&self) -> Reply {
-        let text = (self.serving != Serving::Neither).then(|| Bytes::from(self.to_string()));
-        Reply::Keys { keys: text.into_iter().collect(), next: Some(Bytes::new()) }
+        if self.serving == Serving::Neither { Reply::Switching } else { Reply::Moved(Box::new(self.clone())) }
     }
 }
 
-/// Returns the text in [`Moved::to_reply`], which is empty while neither twin serves.
-#[inline]
-pub(super) fn text_of_move(reply: &Reply) -> Option<&[u8]> {
-    match reply {
-        Reply::Keys { keys, next: Some(next) } if next.is_empty() => {
-            Some(keys.first().map(|text| &text[..]).unwrap_or_default())
-        }
-        _ => None,
+/// The cursor of a page of keys that stands for [`Reply::Moved`], whose text is its only key, or for
+/// [`Reply::Switching`]. A scan's cursor is never empty.
+pub(crate) static MOVED_CURSOR: Bytes = Bytes::new();
+
+pub(crate) fn reply_of_page(keys: Vec<Bytes>, next: Option<Bytes>) -> Reply {
+    if next.as_ref() != Some(&MOVED_CURSOR) {
+        return Reply::Keys { keys, next };
     }
+    let moved = keys.first().and_then(|text| read_move(str::from_utf8(text).ok()?));
+    moved.map_or(Reply::Switching, |moved| moved.to_reply())
 }
 
 impl fmt::Display for Moved {

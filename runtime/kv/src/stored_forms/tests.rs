@@ -1,10 +1,9 @@
-//! Pins the stored forms, and checks the adapters against the views.
+//! Pins the stored forms, and checks that each decodes to its own variant.
 
 use bytes::{Bytes, BytesMut};
 
-use crate::codec::{decode_command, encode_command};
-use crate::kind::{ReadKind, ReplyKind, WriteKind};
-use crate::layout::{LayoutAction, LayoutWrite, Moved, Report, Serving, Twins, twin_query};
+use crate::codec::{decode_command, decode_reply, encode_command, encode_reply};
+use crate::layout::{LayoutAction, LayoutWrite, Moved, Serving, Twins, twin_query};
 use crate::{Command, Key, Read, Refusal, Reply, Write};
 
 fn twins() -> Twins {
@@ -25,45 +24,54 @@ fn bytes_of(command: &Command) -> Bytes {
 }
 
 #[test]
-fn a_table_and_a_layout_are_writes_of_their_own_kinds() {
-    let load = Write::load_table(key(), "rows".into());
-    assert!(matches!(load.kind(), WriteKind::LoadTable { table, .. } if table == "rows"));
+fn a_table_and_a_layout_have_the_forms_of_older_writes() {
+    let load = Write::LoadTable { key: key(), table: "rows".into() };
+    assert!(!load.only_frees() && !load.needs_evaluation() && !load.may_lack_effect());
     let watched_version = b"\xfe\xff\xff\xff\xff\xff\xff\xff\x3f";
     assert!(bytes_of(&Command::Write(load)).windows(9).any(|bytes| bytes == watched_version));
 
     let layout = |action| {
         let slots = crate::change::Slots { first: 0, last: 9 };
-        LayoutWrite { action, twins: twins(), epoch: 1, number: 1, slots, versions_above: 0 }.to_write()
+        let write = LayoutWrite { action, twins: twins(), epoch: 1, number: 1, slots, versions_above: 0 };
+        Write::Layout(Box::new(write))
     };
     let write = layout(LayoutAction::Unlink);
-    assert!(matches!(write.kind(), WriteKind::Layout(_)));
     assert!(write.is_from_driver() && write.only_frees() && !write.needs_evaluation());
     assert!(!layout(LayoutAction::Apply(Vec::new())).only_frees());
-    assert_eq!(bytes_of(&Command::Write(write))[0], 29);
-    assert_eq!(Write::Delete { key: key(), version: None }.kind(), WriteKind::Plain);
+    let (value_bytes, stored) = (write.value_bytes(), bytes_of(&Command::Write(write)));
+    // The tag and the length are followed by the reserved epoch, no slots, and the variant of a note.
+    assert_eq!((stored[0], &stored[5..17]), (29, &b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\0\x02"[..]));
+    assert!(stored.len() - 5 <= value_bytes);
 }
 
 #[test]
-fn the_reads_about_layouts_have_kinds() {
-    assert!(Report::read().kind() == ReadKind::LayoutReport);
-    let (namespace, scan) =
-        (twins().spread, |namespace| Read::Scan { namespace, after: Bytes::new(), limit: 0 });
-    assert_eq!(Read::Channels(Box::new(twin_query(&namespace))).kind(), ReadKind::HasTwin(&namespace));
-    assert_eq!(scan(crate::layout::records().clone()).kind(), ReadKind::Plain);
+fn the_reads_about_layouts_have_the_forms_of_older_reads() {
+    assert!(bytes_of(&Command::Read(Read::LayoutReport)).ends_with(b"settings\0\0\0\x07\xffreport\0\0\0\0"));
+    let query = Read::Channels(Box::new(twin_query(&twins().spread)));
+    assert!(bytes_of(&Command::Read(query)).ends_with(b"\x04twin\x05"));
+    let scan = Read::Scan { namespace: crate::layout::records().clone(), after: Bytes::new(), limit: 0 };
+    bytes_of(&Command::Read(scan));
 }
 
 #[test]
 fn a_move_survives_its_reply_and_its_text() {
+    let stored = |reply: Reply| {
+        let mut out = BytesMut::new();
+        encode_reply(&reply, &mut out);
+        let out = out.freeze();
+        assert_eq!(decode_reply(&out), Ok(reply));
+        out
+    };
     for serving in [Serving::OneSlot, Serving::Spread] {
         let moved = Moved { twins: twins(), serving };
-        let (reply, text) = (moved.to_reply(), moved.to_string());
-        assert_eq!(
-            (reply.kind(), Refusal::of(&text)),
-            (ReplyKind::Moved(moved.clone()), Refusal::Moved(moved))
-        );
+        let text = moved.to_string();
+        assert!(stored(moved.to_reply()).ends_with(format!("{text}\x01\0\0\0\0").as_bytes()));
+        assert_eq!(moved.to_reply(), Reply::Moved(Box::new(moved.clone())));
+        assert_eq!(Refusal::of(&text), Refusal::Moved(moved));
     }
-    assert_eq!(Moved { twins: twins(), serving: Serving::Neither }.to_reply().kind(), ReplyKind::Switching);
-    assert_eq!(Reply::Keys { keys: Vec::new(), next: None }.kind(), ReplyKind::Plain);
+    assert_eq!(Moved { twins: twins(), serving: Serving::Neither }.to_reply(), Reply::Switching);
+    assert_eq!(stored(Reply::Switching), b"\x0c\0\0\0\0\x01\0\0\0\0"[..]);
+    stored(Reply::Keys { keys: Vec::new(), next: None });
 }
 
 #[test]

@@ -38,7 +38,6 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
-use dkc_kv::kind::WriteKind;
 use dkc_kv::layout::RECORDS;
 use dkc_kv::quota::Quota;
 use dkc_kv::standby::{Mode, StandbyState};
@@ -791,7 +790,7 @@ impl Machine {
         if batch.is_void_at(index) {
             return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
-        *has_table = batch.items.iter().any(|item| matches!(item.write.kind(), WriteKind::LoadTable { .. }));
+        *has_table = batch.items.iter().any(|item| matches!(item.write, dkc_kv::Write::LoadTable { .. }));
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
         let value_max_bytes = self.bounds.value_max_bytes;
         tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false, starts }));

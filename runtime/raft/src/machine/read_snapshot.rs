@@ -8,7 +8,6 @@
 
 use std::sync::{Arc, OnceLock};
 
-use dkc_kv::kind::ReadKind;
 use dkc_kv::standby::{Mode, STAGING};
 use dkc_kv::{Read, Reply};
 use dkc_storage::{StorageError, TabletSnapshot};
@@ -21,8 +20,7 @@ use crate::types::LogId;
 /// Returns whether the read comes from the task that feeds a standby. That task must read the standby's
 /// latest state and its staged changes in every mode.
 pub(crate) fn is_driver_read(read: &Read) -> bool {
-    *read == Read::Standby
-        || read.kind() == ReadKind::LayoutReport
+    matches!(read, Read::Standby | Read::LayoutReport)
         || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
 }
 

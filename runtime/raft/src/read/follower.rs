@@ -16,7 +16,6 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Answer;
 use dkc_kv::Reply;
-use dkc_kv::kind::ReplyKind;
 use dkc_kv::standby::Mode;
 use dkc_platform::retry::Retry;
 use openraft::raft::ReadPolicy as Policy;
@@ -74,7 +73,7 @@ impl Group {
         }
         let reply = replies.pop().flatten().filter(|reply| !matches!(*reply, Reply::TooLarge | LOCKED))?;
         // A stale follower could send the reader back to the twin that it has just left.
-        (reply.kind() == ReplyKind::Plain)
+        (!matches!(reply, Reply::Moved(_) | Reply::Switching))
             .then(|| limit_answer_size(Answer::Reply(reply), read.reply_is_bounded))
     }
 

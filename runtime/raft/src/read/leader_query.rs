@@ -7,7 +7,6 @@ use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::Answer;
 use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind};
 use dkc_kv::codec::pack;
-use dkc_kv::kind::ReadKind;
 use dkc_kv::layout::SINCE_SWITCH;
 use dkc_kv::{Read, Refusal, Reply, Value};
 use dkc_services::leader_query::{self, WAIT_MAX};
@@ -30,9 +29,9 @@ impl Group {
             listen.after = self.machine.opened_at(&key.namespace);
         }
         let answer = match (confirmed, &read.read) {
-            (Some(Answer::Reply(Reply::Number { .. })), query)
-                if let ReadKind::HasTwin(namespace) = query.kind()
-                    && self.machine.twin_of(namespace).is_some() =>
+            (Some(Answer::Reply(Reply::Number { .. })), Read::Channels(query))
+                if query.question == LeaderQueryKind::HasTwin
+                    && self.machine.twin_of(&query.key.namespace).is_some() =>
             {
                 Answer::Reply(Reply::Value(Value::OKAY))
             }

@@ -15,7 +15,7 @@ fn needs_full_limit(write: &Write, limit_bytes: usize) -> bool {
     match write {
         Write::Store { value, .. } => value.len() > limit_bytes && !extends_value(write),
         Write::Operations(all) => all.record_to_read().is_none(),
-        Write::Effects(_) | Write::Standby(_) => true,
+        Write::Effects(_) | Write::Standby(_) | Write::Layout(_) | Write::LoadTable { .. } => true,
         _ => false,
     }
 }

@@ -26,7 +26,7 @@ pub(crate) async fn follow_record(
     let id = snapshots.take(record::slot()).await?;
     let read = |read: Read| feed.cuts.snapshots().read(id, read);
     let get = Read::Get { key: LayoutRecord::key() };
-    let replies = futures::future::join3(read(get), read(Report::read()), read(Read::Standby)).await;
+    let replies = futures::future::join3(read(get), read(Read::LayoutReport), read(Read::Standby)).await;
     snapshots.close(id).await;
     let (Some(stored), Some(report), Some(Reply::Value(Value::Text(state)))) = replies else {
         return Err("the tablet with the layout record does not answer".into());

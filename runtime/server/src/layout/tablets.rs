@@ -9,7 +9,7 @@ use dkc_base::ids::TabletId;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::change::{Change, Slots};
 use dkc_kv::layout::{LayoutAction, LayoutReply, LayoutWrite, Serving, Twins};
-use dkc_kv::{Command, Key};
+use dkc_kv::{Command, Key, Write};
 use dkc_platform::retry::Retry;
 use dkc_router::Router;
 
@@ -31,7 +31,7 @@ impl Tablets {
     async fn write(&self, tablet: TabletId, write: LayoutWrite) -> Result<Option<Vec<Key>>, String> {
         let mut retry = Retry::within(DRAIN_TIMEOUT, DRAIN_POLL_INTERVAL);
         loop {
-            let reply = self.router.execute_on(tablet, Command::Write(write.to_write())).await;
+            let reply = self.router.execute_on(tablet, Command::Write(Write::Layout(Box::new(write.clone())))).await;
             let reply = reply.map_err(|error| format!("tablet {tablet}: {error}"))?;
             match LayoutReply::of_reply(&reply).ok_or("unexpected reply of a tablet")? {
                 LayoutReply::Done(misfits) => return Ok(Some(misfits)),

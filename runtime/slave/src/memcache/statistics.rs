@@ -159,7 +159,7 @@ impl WriteKind {
             | Write::Operations(_)
             | Write::Effects(_)
             | Write::Win { .. }
-            | Write::Standby(_)
+            | Write::Standby(_) | Write::Layout(_) | Write::LoadTable { .. }
             | Write::Notify { .. } => WriteKind::Store,
         }
     }

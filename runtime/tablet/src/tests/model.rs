@@ -212,7 +212,9 @@ impl Model {
                 | Write::Operations(_)
                 | Write::Effects(_)
                 | Write::Notify { .. }
-                | Write::Standby(_),
+                | Write::Standby(_)
+                | Write::Layout(_)
+                | Write::LoadTable { .. },
                 _,
             ) => {
                 return Reply::Done;

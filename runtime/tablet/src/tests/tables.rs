@@ -56,7 +56,7 @@ proptest! {
         after in other_writes(),
     ) {
         let sets = sorted(records.into_iter().map(set_until).collect());
-        let [loaded, written] = [vec![dkc_kv::Write::load_table(k("a"), encoded(&sets))], sets].map(|writes| {
+        let [loaded, written] = [vec![dkc_kv::Write::LoadTable { key: k("a"), table: encoded(&sets) }], sets].map(|writes| {
             let mut replica = Replica::new();
             replica.tablet.start_with_next_batch(Capability::LargeElements);
             replica.at(10, &earlier);
@@ -78,7 +78,10 @@ fn a_table_that_the_tablet_cannot_take_stores_nothing() {
     let slots = SlotId(0)..=slot_of(&key.namespace, &key.bytes);
     replica.tablet = Tablet::open(&replica.rows, VALUE_MAX_BYTES, slots).unwrap();
     let check = |replica: &mut Replica, table: Bytes, reply: Reply, keys: usize| {
-        assert_eq!(replica.at(1, &[dkc_kv::Write::load_table(key.clone(), table)]), [Outcome::Reply(reply)]);
+        assert_eq!(
+            replica.at(1, &[dkc_kv::Write::LoadTable { key: key.clone(), table }]),
+            [Outcome::Reply(reply)]
+        );
         assert_eq!(replica.rows_of(KIND_DATA), keys);
     };
     let valid = encoded(&sets[..2]);

@@ -72,7 +72,7 @@ pub(crate) fn claims_of_write(write: &Write) -> Vec<Claim> {
         // No key has this slot, so a delayed flush waits only for a prepared flush, which would cancel it.
         Write::Flush { namespace, .. } => of_slots(namespace, SlotId(u16::MAX), SlotId(u16::MAX)),
         // The evaluation of effects has checked their locks, and a standby has none.
-        Write::Effects(_) | Write::Standby(_) => Vec::new(),
+        Write::Effects(_) | Write::Standby(_) | Write::Layout(_) => Vec::new(),
         write => write.key().map(of_key).unwrap_or_default(),
     }
 }
@@ -98,6 +98,6 @@ pub fn claims_of_read(read: &Read) -> Vec<Claim> {
         Read::Scan { namespace, .. } | Read::Count { namespace } | Read::Expiring { namespace } => {
             of_namespace(namespace)
         }
-        Read::Channels(_) | Read::Evicted { .. } | Read::Standby => Vec::new(),
+        Read::Channels(_) | Read::Evicted { .. } | Read::Standby | Read::LayoutReport => Vec::new(),
     }
 }

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dkc_kv::codec::unpack;
-use dkc_kv::kind::WriteKind;
-use dkc_kv::layout::{LayoutAction, LayoutWrite, Serving};
+use dkc_kv::layout::{LayoutAction, Serving};
 use dkc_kv::operation::transaction::{AttemptId, TransactionStep};
 use dkc_kv::{Key, Reply, Value, Write};
 use dkc_platform::simulation::process::CrashKind;
@@ -120,9 +118,9 @@ pub async fn strike_layout_change(cluster: &Cluster, record: &Record) {
     let random_server = pick(&members).filter(|_| !world().chance(DRIVER_PERCENT));
     let (mut sender, mut is_copied) = (Some(sender), false);
     set_write_observer(Some(Box::new(move |write: &Write, _: &Reply| {
-        let WriteKind::Layout(packed) = write.kind() else { return };
+        let Write::Layout(write) = write else { return };
         let [copying, pausing, committing, opening] = LAYOUT_MOMENTS;
-        let moment = match unpack::<LayoutWrite>(packed, "layout write").expect("a valid write").action {
+        let moment = match write.action {
             LayoutAction::Apply(_) => copying,
             LayoutAction::Set(Serving::Neither) => pausing,
             LayoutAction::Configure(..) => committing,

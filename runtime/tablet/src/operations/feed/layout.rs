@@ -13,7 +13,6 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::feed_slots;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::change::Change;
-use dkc_kv::codec::unpack;
 use dkc_kv::events::KeyEvents;
 use dkc_kv::layout::{LayoutAction, LayoutReply, LayoutWrite, Link, NamespaceSettings, Serving, Twins};
 use dkc_kv::standby::Mode;
@@ -28,12 +27,7 @@ use crate::rows::LINKS_ROW;
 use crate::stop::ActResult;
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Applies a packed [`LayoutWrite`].
-    pub(crate) fn change_layout(&mut self, packed: &[u8]) -> Result<LayoutReply, R::Error> {
-        let write: LayoutWrite = match unpack(packed, "layout write") {
-            Ok(write) => write,
-            Err(bad) => return Ok(LayoutReply::Refused(bad.to_string())),
-        };
+    pub(crate) fn change_layout(&mut self, write: &LayoutWrite) -> Result<LayoutReply, R::Error> {
         let links = self.tablet.links.clone().unwrap_or_default();
         let mut stored = links.find(&write.twins).cloned().unwrap_or_else(|| StoredLink {
             link: Link { twins: write.twins.clone(), serving: None, epoch: 0 },
@@ -51,21 +45,21 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(LayoutReply::OtherSlots);
         }
         if write.number != 0 && write.number == stored.number {
-            return Ok(self.layout_reply(&write, stored.misfits));
+            return Ok(self.layout_reply(write, stored.misfits));
         }
-        if let Some(reason) = objection(&write, stored.link.serving, &links, self.tablet.mode()) {
+        if let Some(reason) = objection(write, stored.link.serving, &links, self.tablet.mode()) {
             return Ok(LayoutReply::Refused(reason.into()));
         }
         self.use_capability(Capability::LargeElements);
         self.tablet.raise_versions(write.versions_above);
-        let misfits = self.apply_layout_action(&write, &mut stored)?;
+        let misfits = self.apply_layout_action(write, &mut stored)?;
         if write.number != 0 {
             (stored.number, stored.misfits) = (write.number, misfits.clone());
         }
         if links.find(&write.twins) != Some(&stored) {
             self.store_links(&links, links.with(stored));
         }
-        Ok(self.layout_reply(&write, misfits))
+        Ok(self.layout_reply(write, misfits))
     }
 
     fn layout_reply(&self, write: &LayoutWrite, misfits: Vec<Key>) -> LayoutReply {

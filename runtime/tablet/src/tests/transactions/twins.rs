@@ -57,7 +57,7 @@ impl Group {
     }
 
     fn send_layout(&mut self, write: &LayoutWrite) -> LayoutReply {
-        LayoutReply::of_reply(&self.write(write.to_write())).unwrap()
+        LayoutReply::of_reply(&self.write(Write::Layout(Box::new(write.clone())))).unwrap()
     }
 
     #[track_caller]
@@ -146,7 +146,7 @@ fn copied_changes_apply_once_and_only_to_a_hidden_twin() {
 #[test]
 fn the_feed_carries_copied_changes() {
     let (mut group, change) = (Group::hidden(), string(k("a"), Some(1)));
-    let items = vec![item(0, 0, 0, false, order(Apply(vec![change.clone()])).to_write())];
+    let items = vec![item(0, 0, 0, false, Write::Layout(Box::new(order(Apply(vec![change.clone()])))))];
     let batch = Batch { now_ms: 1000, epoch: 1, items };
     let (_, changes) = group.tablet.apply(&group.rows, &batch).unwrap();
     let capture = group.tablet.capture(&group.rows, &changes).unwrap();
@@ -178,7 +178,7 @@ fn key_events_and_a_delayed_flush_start_when_the_twin_serves() {
     let events = KeyEvents::parse(b"KA", 0).unwrap();
     let settings = |namespace| vec![NamespaceSettings { namespace, events, flush_at_ms: 1001 }];
     let reported = |group: &Group| {
-        Report::of_reply(&group.tablet.read(&group.rows, &Report::read(), 1).unwrap().unwrap())
+        Report::of_reply(&group.tablet.read(&group.rows, &Read::LayoutReport, 1).unwrap().unwrap())
             .unwrap()
             .settings
     };
