@@ -11,7 +11,6 @@ use clap::{Parser, Subcommand};
 #[cfg(not(feature = "simulation"))]
 use dkc_base::ids::Namespace;
 use dkc_base::ids::NodeUuid;
-use dkc_cluster::call::CallReply;
 #[cfg(not(feature = "simulation"))]
 use dkc_cluster::config::Protocol;
 use dkc_cluster::config::{NodeConfig, Role, layout};
@@ -388,7 +387,6 @@ fn ctl(directory: &Path, line: &str) -> Result<ExitCode, Failure> {
     let answer = control::ask(&path, line, CTL_TIMEOUT)
         .map_err(|error| Failure::new(format!("{}: {error}; is the node running?", path.display())))?;
     print!("{answer}");
-    let is_error = ["{\"error\"", "ERROR", "Unknown command"].iter().any(|mark| answer.starts_with(mark))
-        || matches!(CallReply::of_line(&answer), Some(CallReply::Unknown | CallReply::Failed(_)));
+    let is_error = ["{\"error\"", "ERROR", "Unknown command"].iter().any(|mark| answer.starts_with(mark));
     Ok(if is_error { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::call::{self, Call};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_inventory::model::Inventory;
@@ -58,9 +57,10 @@ pub(crate) async fn layout_record(
     for node in inventory.servers_of(cluster) {
         if let Ok((host, dir)) = observe::home_of(&session.world, inventory, &node).await
             && let Ok(mut client) = host.control(&dir).await
-            && let Ok(reply) = client.call(&Call::Layout(LayoutRequest::Status), session.timeout()).await
+            && let Ok(reply) =
+                client.ask(&ControlRequest::Layout(LayoutRequest::Status), session.timeout()).await
         {
-            return call::layout_record(reply.into_layout()).ok();
+            return dkc_cluster::control::layout_record(reply.into_layout()).ok();
         }
     }
     None

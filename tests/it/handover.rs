@@ -9,8 +9,7 @@ use std::time::Duration;
 use dkc_net::redis_client::{self, ClientTls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use dkc_cluster::call::{Call, CallReply};
-use dkc_cluster::control::RestartProgress;
+use dkc_cluster::control::{ControlReply, ControlRequest, RestartProgress};
 
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
@@ -87,13 +86,16 @@ fn stalled_tls_client(loopback: &Loopback, port: u16, password: &str) -> impl Fn
 
 /// Asks the slave itself to restart, and returns the result.
 fn restart_directly(loopback: &Loopback, dir: &Path) -> String {
-    let ask = |call: Call| {
-        let output = loopback.run(&format!("daemon ctl --dir {} '{}'", dir.display(), call.to_line()));
-        CallReply::of_line(&String::from_utf8_lossy(&output.stdout))
+    let ask = |call: ControlRequest| {
+        let output =
+            loopback.run(&format!("daemon ctl --dir {} '{}'", dir.display(), call.to_json().unwrap()));
+        ControlReply::from_json(&String::from_utf8_lossy(&output.stdout)).ok()
     };
-    ask(Call::Restart);
-    wait_for("the end of the restart", LIMIT, || match ask(Call::RestartProgress)? {
-        CallReply::Restart(progress) if progress != RestartProgress::Restarting => Some(progress.to_string()),
+    ask(ControlRequest::Restart);
+    wait_for("the end of the restart", LIMIT, || match ask(ControlRequest::RestartProgress)? {
+        ControlReply::Restart(progress) if progress != RestartProgress::Restarting => {
+            Some(progress.to_string())
+        }
         _ => None,
     })
 }
@@ -121,7 +123,11 @@ fn restart_with_signal(loopback: &Loopback, signal: &str) {
         &dir,
         &format!("[[ $4 = --trial ]] && exit; {relink}; kill -{signal} $$; exec {link:?} \"$@\""),
     );
-    loopback.run(&format!("daemon ctl --dir {} '{}'", dir.display(), Call::Restart.to_line()));
+    loopback.run(&format!(
+        "daemon ctl --dir {} '{}'",
+        dir.display(),
+        ControlRequest::Restart.to_json().unwrap()
+    ));
     wait_for("the end of the old program", LIMIT, || {
         std::fs::read_link(&link).ok().filter(|it| *it == program)
     });

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -93,9 +93,12 @@ impl Loopback {
 
     /// Asks a server about layouts. Returns `None` if it is not running, or refuses.
     pub fn layout(&self, number: usize, request: LayoutRequest) -> Option<LayoutRecord> {
-        CallReply::of_line(&self.ask(number, &Call::Layout(request).to_line()).to_string())?
-            .into_layout()
-            .ok()
+        ControlReply::from_json(
+            &self.ask(number, &ControlRequest::Layout(request).to_json().unwrap()).to_string(),
+        )
+        .ok()?
+        .into_layout()
+        .ok()
     }
 
     pub fn pid(&self, number: usize) -> u64 {

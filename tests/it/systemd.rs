@@ -20,11 +20,12 @@ fn allow_sudo(lab: &Lab) {
 /// Checks that the unit of the node in this directory hides nothing that the node reads from its host.
 #[track_caller]
 fn check_host_is_readable(lab: &Lab, node: &str) {
-    let call = dkc_cluster::call::Call::Figures.to_line();
+    let call = dkc_cluster::control::ControlRequest::Figures.to_json().unwrap();
     let find = format!("find /var/lib/dkc /home/dkc -maxdepth 5 -type d -name {node} 2>/dev/null | head -1");
     let dir = lab.sh("h1", &find).stdout.trim().to_owned();
     let reply = lab.on("h1", &[&format!("{dir}/dkcd"), "ctl", "--dir", &dir, &call]).stdout;
-    let figures = dkc_cluster::call::CallReply::of_line(&reply).and_then(|reply| reply.into_figures());
+    let figures =
+        dkc_cluster::control::ControlReply::from_json(&reply).ok().and_then(|reply| reply.into_figures());
     let figures = figures.unwrap_or_else(|| panic!("no figures: {reply}"));
     assert_eq!(figures.unreadable_host_facts, [""; 0]);
     if !node.contains("slave") {

@@ -55,7 +55,6 @@
 #![warn(missing_docs)]
 
 pub mod backup_node;
-pub mod call;
 pub mod certificate;
 pub mod config;
 pub mod control;

@@ -422,7 +422,9 @@ impl Reader<'_> {
                 expiry: self.option_expiry()?,
             },
             tag::NOTIFY => Write::Notify { namespace: self.namespace()?, events: KeyEvents::decode(self)? },
-            tag::STANDBY | tag::LAYOUT => stored_forms::write_of_standby(unpack(&self.bytes()?, "standby write")?)?,
+            tag::STANDBY | tag::LAYOUT => {
+                stored_forms::write_of_standby(unpack(&self.bytes()?, "standby write")?)?
+            }
             tag::WIN => Write::Win { key: self.key()?, version: self.u64()? },
             tag::EFFECTS => Write::Effects(Box::new(Effects {
                 index: self.u64()?,

@@ -63,9 +63,13 @@ pub fn write_reply(out: &mut BytesMut, reply: &Reply) {
             b"\r\n"
         }
         Reply::WrongType => WRONG_TYPE,
-        Reply::Record(_) | Reply::Keys { .. } | Reply::Count { .. } | Reply::OutOfRange | Reply::Value(_) | Reply::Moved(_) | Reply::Switching => {
-            b"SERVER_ERROR this command has no such answer\r\n"
-        }
+        Reply::Record(_)
+        | Reply::Keys { .. }
+        | Reply::Count { .. }
+        | Reply::OutOfRange
+        | Reply::Value(_)
+        | Reply::Moved(_)
+        | Reply::Switching => b"SERVER_ERROR this command has no such answer\r\n",
     };
     out.put_slice(word);
 }

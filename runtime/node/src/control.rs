@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
 use dkc_platform::durable_file::create_private_directory;
 use dkc_platform::{accept, unix_socket};
@@ -27,10 +26,6 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 /// Answers control requests. Implemented by the server role and by the slave role.
 pub trait Handler: Send + Sync + 'static {
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply>;
-
-    fn call(&self, _call: Call) -> BoxFuture<'_, CallReply> {
-        Box::pin(async { CallReply::Unknown })
-    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -134,11 +129,6 @@ async fn answer_control_word(line: &str, handler: &dyn Handler) -> String {
 }
 
 async fn answer_json(line: &str, handler: &dyn Handler) -> Vec<u8> {
-    match Call::of_line(line) {
-        Some(Ok(call)) => return handler.call(call).await.to_line().into_bytes(),
-        Some(Err(unknown)) => return unknown.to_line().into_bytes(),
-        None => {}
-    }
     let reply = match ControlRequest::from_json(line) {
         Ok(request) => handler.handle(request).await,
         Err(e) => ControlReply::refusal(format!("invalid request: {e}")),

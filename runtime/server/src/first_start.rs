@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use dkc_cluster::call::CallReply;
 use dkc_cluster::config::layout;
+use dkc_cluster::control::ControlReply;
 use dkc_platform::durable_file::{self, PUBLIC_MODE};
 
 fn path_in(directory: &Path) -> PathBuf {
@@ -21,11 +21,11 @@ pub(crate) fn record(directory: &Path) {
     }
 }
 
-/// Answers [`dkc_cluster::call::Call::FirstStart`].
-pub(crate) async fn reply(directory: &Path) -> CallReply {
+/// Answers [`dkc_cluster::control::ControlRequest::FirstStart`].
+pub(crate) async fn reply(directory: &Path) -> ControlReply {
     let path = path_in(directory);
     match dkc_platform::task::spawn_blocking(move || std::fs::read_to_string(path)).await {
-        Ok(Ok(text)) if let Ok(at_ms) = text.trim().parse() => CallReply::FirstStart(at_ms),
-        _ => CallReply::Failed("this server has no record of the cluster's first start".into()),
+        Ok(Ok(text)) if let Ok(at_ms) = text.trim().parse() => ControlReply::FirstStart(at_ms),
+        _ => ControlReply::refusal("this server has no record of the cluster's first start"),
     }
 }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_base::ordering::Gather;
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::config::{NodeConfig, Role, ServerRole, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::{ALL_SLOTS, founding_slots};
@@ -265,22 +264,6 @@ fn read(
 }
 
 impl Handler for Salvager {
-    fn call(&self, call: Call) -> BoxFuture<'_, CallReply> {
-        Box::pin(async move {
-            self.note_request();
-            match call {
-                Call::SalvageCommits(tablets) => CallReply::Commits(self.commits(&tablets)),
-                Call::SalvageResolve(names) => {
-                    CallReply::Unresolved(self.resolve(&names.iter().map(String::as_str).gather()))
-                }
-                Call::SalvageLinks(tablet) => {
-                    self.links(tablet).map_or_else(CallReply::Failed, CallReply::Links)
-                }
-                _ => CallReply::Unknown,
-            }
-        })
-    }
-
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             self.note_request();
@@ -288,6 +271,13 @@ impl Handler for Salvager {
                 ControlRequest::Salvage => ControlReply::Salvaged(Box::new(self.found.clone())),
                 ControlRequest::SalvagePage { tablet, slots, cursor } => {
                     self.page(tablet, &slots, cursor.as_deref()).await
+                }
+                ControlRequest::SalvageCommits(tablets) => ControlReply::Commits(self.commits(&tablets)),
+                ControlRequest::SalvageResolve(names) => {
+                    ControlReply::Unresolved(self.resolve(&names.iter().map(String::as_str).gather()))
+                }
+                ControlRequest::SalvageLinks(tablet) => {
+                    self.links(tablet).map_or_else(ControlReply::refusal, ControlReply::Links)
                 }
                 ControlRequest::EndSalvage => {
                     self.activity.send_replace(SalvageActivity::ToEnd);

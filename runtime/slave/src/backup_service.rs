@@ -15,7 +15,7 @@ use dkc_cluster::backup_node::{
     Findings, INPUT_FILES, NODE_DIR_VARIABLE, REPORT_FILE, Report, SERVICE_ARGUMENT, SETTINGS_FILE,
     START_OVER_FILE, inputs_digest, safe_consumer_name,
 };
-use dkc_cluster::call::CallReply;
+use dkc_cluster::control::ControlReply;
 use dkc_cluster::metrics;
 use dkc_node::prometheus::Text;
 use dkc_platform::activity;
@@ -247,18 +247,18 @@ impl BackupService {
         text.sample(&metrics::SLAVE_PROBLEMS_CHECKED, "", findings.checked_s);
     }
 
-    /// Answers the call for the report.
-    pub(crate) async fn answer_report(&self) -> CallReply {
+    /// Answers the request for the report.
+    pub(crate) async fn answer_report(&self) -> ControlReply {
         self.must_poll.notify_one();
-        CallReply::BackupReport(self.report().await.map(Box::new))
+        ControlReply::BackupReport(self.report().await.map(Box::new))
     }
 
     /// Makes the service begin as it does with new settings. A service that has never run does so anyway.
-    pub(crate) async fn start_over(&self) -> CallReply {
+    pub(crate) async fn start_over(&self) -> ControlReply {
         let mark = dkc_platform::clock::now_ms().to_string();
         match if_exists(tokio::fs::write(self.directory.join(START_OVER_FILE), mark).await) {
             Ok(_) => self.answer_report().await,
-            Err(error) => CallReply::Failed(format!("cannot write {START_OVER_FILE}: {error}")),
+            Err(error) => ControlReply::refusal(format!("cannot write {START_OVER_FILE}: {error}")),
         }
     }
 }

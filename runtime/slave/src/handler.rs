@@ -4,9 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::RingVersion;
-use dkc_cluster::call::{Call, CallReply, Figures};
 use dkc_cluster::config::{ConfigChange, Parameters};
-use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus, SlaveStatus};
+use dkc_cluster::control::{ControlReply, ControlRequest, Figures, NodeStatus, RoleStatus, SlaveStatus};
 use dkc_node::config;
 use dkc_node::config::ReloadError;
 use dkc_node::control::{Handler, reloaded};
@@ -23,30 +22,6 @@ use crate::timeouts::Limits;
 const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
 
 impl Handler for Slave {
-    fn call(&self, call: Call) -> BoxFuture<'_, CallReply> {
-        Box::pin(async move {
-            match call {
-                Call::Figures => CallReply::Figures(Figures {
-                    unreadable_host_facts: dkc_platform::host::unreadable(),
-                    refusals: self.shared.traffic.refusals.by_reason(),
-                    old_password_connections: self.pairs.old_password_use().0,
-                    backup_findings: self.backup_service.findings().await.map(Box::new),
-                    ..Figures::default()
-                }),
-                Call::Crossings => CallReply::Crossings(self.pairs.crossings()),
-                Call::Restart => {
-                    self.shared.handover.request();
-                    // The restart may have failed or been declined already.
-                    CallReply::Restart(self.shared.handover.progress())
-                }
-                Call::RestartProgress => CallReply::Restart(self.shared.handover.progress()),
-                Call::BackupReport => self.backup_service.answer_report().await,
-                Call::BackupStartOver => self.backup_service.start_over().await,
-                _ => CallReply::Unknown,
-            }
-        })
-    }
-
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             match request {
@@ -69,6 +44,22 @@ impl Handler for Slave {
                 ControlRequest::History { .. } => {
                     ControlReply::refusal("only the control socket has the history")
                 }
+                ControlRequest::Figures => ControlReply::Figures(Box::new(Figures {
+                    unreadable_host_facts: dkc_platform::host::unreadable(),
+                    refusals: self.shared.traffic.refusals.by_reason(),
+                    old_password_connections: self.pairs.old_password_use().0,
+                    backup_findings: self.backup_service.findings().await.map(Box::new),
+                    ..Figures::default()
+                })),
+                ControlRequest::Crossings => ControlReply::Crossings(self.pairs.crossings()),
+                ControlRequest::Restart => {
+                    self.shared.handover.request();
+                    // The restart may have failed or been declined already.
+                    ControlReply::Restart(self.shared.handover.progress())
+                }
+                ControlRequest::RestartProgress => ControlReply::Restart(self.shared.handover.progress()),
+                ControlRequest::BackupReport => self.backup_service.answer_report().await,
+                ControlRequest::BackupStartOver => self.backup_service.start_over().await,
                 ControlRequest::Workers => ControlReply::Workers(self.shared.workers.statuses()),
                 ControlRequest::Metrics => ControlReply::Text(self.metrics()),
                 ControlRequest::Activity => ControlReply::Activity(self.pairs.activity(self.id)),
@@ -81,7 +72,7 @@ impl Handler for Slave {
                         .unwrap_or_else(ControlReply::refusal)
                 }
                 ControlRequest::Word { line } => self.answer_control_word(&line),
-                ControlRequest::Found => {
+                ControlRequest::Found | ControlRequest::FirstStart => {
                     ControlReply::refusal("a slave cannot found a cluster; ask a server")
                 }
                 ControlRequest::Meta
@@ -112,6 +103,11 @@ impl Handler for Slave {
                 | ControlRequest::BackupDone { .. }
                 | ControlRequest::Replica { .. }
                 | ControlRequest::Salvage
+                | ControlRequest::SalvageCommits(_)
+                | ControlRequest::SalvageResolve(_)
+                | ControlRequest::SalvageLinks(_)
+                | ControlRequest::Layout(_)
+                | ControlRequest::OversizedCalls
                 | ControlRequest::SalvagePage { .. }
                 | ControlRequest::EndSalvage => {
                     ControlReply::refusal("a slave's control socket serves no data; ask a server")

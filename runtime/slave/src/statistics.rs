@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use dkc_cluster::call;
+use dkc_cluster::control;
 use dkc_cluster::metrics::{SLAVE_LAST_REFUSAL, SLAVE_REFUSALS};
 use dkc_net::Handshakes;
 use dkc_node::prometheus::Text;
@@ -86,8 +86,8 @@ impl Refusals {
         self.latest_s[reason as usize].store(of_servers::now_ms() / 1000, Ordering::Relaxed);
     }
 
-    pub(crate) fn by_reason(&self) -> BTreeMap<String, call::Refusals> {
-        let mut all = BTreeMap::<_, call::Refusals>::new();
+    pub(crate) fn by_reason(&self) -> BTreeMap<String, control::Refusals> {
+        let mut all = BTreeMap::<_, control::Refusals>::new();
         for reason in Reason::ALL {
             let refusals = all.entry(reason.label().to_owned()).or_default();
             refusals.count = self.counts[reason as usize].load(Ordering::Relaxed);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterId, MemberNo, Namespace, NodeAddress, NodeId, NodeUuid, SlaveId};
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, PairCache, Parameters, Protocol, Role, ServerEntry, ServerRole,
     SlaveRole, layout,
@@ -407,18 +406,14 @@ impl Server {
         dkc_node::control::ask(&self.socket(), word, TIMEOUT).expect("an answer")
     }
 
-    pub fn try_call(&self, call: &Call) -> Option<CallReply> {
-        CallReply::of_line(&dkc_node::control::ask(&self.socket(), &call.to_line(), TIMEOUT).ok()?)
-    }
-
     pub fn layout(&self, request: LayoutRequest) -> LayoutReply {
-        self.try_call(&Call::Layout(request)).expect("an answer").into_layout()
+        self.try_ask(&ControlRequest::Layout(request)).expect("an answer").into_layout()
     }
 
     pub fn try_ask(&self, request: &ControlRequest) -> Option<ControlReply> {
-        let line = serde_json::to_string(request).expect("a request is JSON");
+        let line = request.to_json().expect("a request is JSON");
         let answer = dkc_node::control::ask(&self.socket(), &line, TIMEOUT).ok()?;
-        serde_json::from_str(&answer).ok()
+        ControlReply::from_json(&answer).ok()
     }
 
     pub fn ask(&self, request: &ControlRequest) -> ControlReply {

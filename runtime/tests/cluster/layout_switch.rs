@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::config::{Pair, PairCache, PasswordHash, Protocol, Role, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, RestartProgress};
 use dkc_cluster::layout::{LayoutRequest, Phase};
@@ -160,7 +159,10 @@ fn passwords_and_scans_hold_on_a_slave_that_mixes_the_names_of_twins_and_restart
     });
     let program = std::fs::read_link(format!("/proc/{}/exe", slave.pid())).expect("it runs");
     std::os::unix::fs::symlink(program, slave.directory.join(layout::PROGRAM_LINK)).expect("a link");
-    assert_eq!(slave.try_call(&Call::Restart), Some(CallReply::Restart(RestartProgress::Restarting)));
+    assert_eq!(
+        slave.try_ask(&ControlRequest::Restart),
+        Some(ControlReply::Restart(RestartProgress::Restarting))
+    );
     until_closed(locked_out);
     check(&mut queued, "EXEC;MGET b c", "*2 +OK +OK *2 $1 2 $1 1");
     check(&mut unlocked, "PING", "");

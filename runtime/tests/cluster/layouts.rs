@@ -210,7 +210,7 @@ fn an_adoption_does_not_keep_healthy_tablets_paused_while_another_is_down() {
     wait_for("the end of the attempt", || {
         let change = ask(server, LayoutRequest::Status).unwrap().change;
         if change.is_none() {
-            server.try_call(&dkc_cluster::call::Call::Layout(adoption.clone()));
+            server.try_ask(&dkc_cluster::control::ControlRequest::Layout(adoption.clone()));
         }
         change.is_some_and(|change| change.phase == Phase::Unlinking)
     });

@@ -8,8 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_archive::twins::Moves;
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::call::{self, Call};
-use dkc_cluster::control::{Cause, ControlReply, ControlRequest, DataRequest, VERSION_WORD};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, DataRequest, VERSION_WORD, layout_record};
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
@@ -103,9 +102,8 @@ impl Server {
 
     /// Returns the cluster's twins.
     pub(crate) async fn layout_record(&mut self) -> Result<LayoutRecord, CommandError> {
-        let reply = self.client.call(&Call::Layout(LayoutRequest::Status), DATA_TIMEOUT).await;
-        let record =
-            reply.map_err(|error| error.to_string()).and_then(|it| call::layout_record(it.into_layout()));
+        let reply = self.client.ask(&ControlRequest::Layout(LayoutRequest::Status), DATA_TIMEOUT).await;
+        let record = reply.map_err(|error| error.to_string()).and_then(|it| layout_record(it.into_layout()));
         record.map_err(|reason| unknown_outcome(&self.cluster, reason).now_unchanged())
     }
 

@@ -1,9 +1,8 @@
 //! Collects the facts for the plans of `modify namespace`.
 
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::call::{Call, CallReply};
-use dkc_cluster::control::DataRequest;
 use dkc_cluster::control::crossings::OversizedCall;
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutRequest};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::{Inventory, NodeName};
@@ -101,11 +100,16 @@ impl ClusterView {
     pub(crate) async fn oversized_calls(&self, session: &Session) -> Vec<OversizedCall> {
         let ClusterView { cluster, inventory, observed, .. } = self;
         let servers = inventory.servers_of(cluster);
-        let answers =
-            operation::call_running(&session.world, inventory, observed, servers, &Call::OversizedCalls)
-                .await;
+        let answers = operation::ask_running(
+            &session.world,
+            inventory,
+            observed,
+            servers,
+            &ControlRequest::OversizedCalls,
+        )
+        .await;
         let calls =
-            |(_, reply)| if let CallReply::OversizedCalls(calls) = reply { calls } else { Vec::new() };
+            |(_, reply)| if let ControlReply::OversizedCalls(calls) = reply { calls } else { Vec::new() };
         answers.into_iter().flat_map(calls).collect()
     }
 
@@ -140,9 +144,10 @@ impl ClusterView {
         let ids = std::iter::once(cluster).chain(&self.partner).flat_map(|name| inventory.proxies_of(name));
         let slaves = ids.filter_map(|id| inventory.slave_node(id)).collect();
         for answer in
-            operation::call_running(&session.world, inventory, observed, slaves, &Call::Crossings).await
+            operation::ask_running(&session.world, inventory, observed, slaves, &ControlRequest::Crossings)
+                .await
         {
-            if let (NodeName::Slave(_, id), CallReply::Crossings(pairs)) = answer {
+            if let (NodeName::Slave(_, id), ControlReply::Crossings(pairs)) = answer {
                 survey.crossings.insert(id, pairs);
             }
         }

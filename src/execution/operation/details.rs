@@ -2,7 +2,7 @@
 
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
-use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_cluster::ring::slot_of;
 use dkc_inventory::model::{Inventory, NodeName};
@@ -10,7 +10,7 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::troubles::Details;
 
-use super::activity::{call_running, figures_of};
+use super::activity::{ask_running, figures_of};
 use crate::hosts::world::World;
 
 /// Asks the nodes of these clusters that were observed running.
@@ -37,11 +37,11 @@ pub(crate) async fn details(
     let backup_reports = backup_nodes.iter().filter_map(|node| Some((backup_node_id(node)?, None))).gather();
     let mut details = Details { backup_reports, ..Details::default() };
     let keepers = clusters.iter().flat_map(|name| layout_keepers(inventory, observed, name)).collect();
-    let layout_call = Call::Layout(LayoutRequest::LocalStatus);
+    let layout_call = ControlRequest::Layout(LayoutRequest::LocalStatus);
     let (figures, layouts, reports) = tokio::join!(
         figures_of(world, inventory, observed, nodes),
-        call_running(world, inventory, observed, keepers, &layout_call),
-        call_running(world, inventory, observed, backup_nodes, &Call::BackupReport),
+        ask_running(world, inventory, observed, keepers, &layout_call),
+        ask_running(world, inventory, observed, backup_nodes, &ControlRequest::BackupReport),
     );
     details.now_ms = dkc_platform::clock::now_ms();
     details.figures = figures.into_iter().gather();
@@ -52,7 +52,7 @@ pub(crate) async fn details(
     for (node, reply) in reports {
         // Without the figures, a lost backup would go unnoticed.
         let id = backup_node_id(&node).filter(|_| details.figures.contains_key(&node));
-        if let (Some(id), CallReply::BackupReport(report)) = (id, reply) {
+        if let (Some(id), ControlReply::BackupReport(report)) = (id, reply) {
             details.backup_reports.insert(id, report.map(|report| *report));
         }
     }

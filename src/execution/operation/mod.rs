@@ -34,7 +34,7 @@ mod steps;
 use std::collections::BTreeSet;
 
 pub(crate) use activity::activity;
-pub(crate) use activity::{ask_running, call_running, figures_of};
+pub(crate) use activity::{ask_running, figures_of};
 pub(crate) use carry_out::{approve, carry_out_approved, carry_out_with, check_revocations};
 pub(crate) use carry_out::{carry_out, resume};
 pub(crate) use claims::cluster_at;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
@@ -81,22 +80,6 @@ impl ControlClient {
         let answer = self.exchange(&line, limit, meanwhile).await?;
         let reply = decode(&answer).map_err(|reason| self.error(&reason))?;
         if is_write && writes::had_no_effect(request, &reply) {
-            changes::retract(Change::Write);
-        }
-        Ok(reply)
-    }
-
-    /// Makes a call.
-    pub(crate) async fn call(&mut self, call: &Call, limit: Duration) -> Result<CallReply, WorldError> {
-        if call.is_write() {
-            changes::note(Change::Write);
-        }
-        let answer = self.exchange(&(call.to_line() + "\n"), limit, || ()).await?;
-        let reply = match CallReply::of_line(&answer) {
-            Some(reply) => reply,
-            None => decode(&answer).map(|_| CallReply::Unknown).map_err(|reason| self.error(&reason))?,
-        };
-        if call.is_write() && reply == CallReply::Unknown {
             changes::retract(Change::Write);
         }
         Ok(reply)

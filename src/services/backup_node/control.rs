@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dkc_cluster::backup_node::Report;
-use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 
 use crate::hosts::world::{ControlClient, WorldError};
 
@@ -12,23 +12,23 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns the results for the settings and secrets that the node has now. Returns `None` if the slave is no
 /// backup node, or if its program is too old to be one.
 pub(crate) async fn report(client: &mut ControlClient) -> Result<Option<Report>, WorldError> {
-    ask(client, &Call::BackupReport).await
+    ask(client, &ControlRequest::BackupReport).await
 }
 
 /// Describes the stored backups that the node has lost, if it has and answers.
 pub(crate) async fn loss(client: &mut ControlClient) -> Option<String> {
-    client.call(&Call::Figures, ANSWER_TIMEOUT).await.ok()?.into_figures()?.backup_findings?.loss
+    client.ask(&ControlRequest::Figures, ANSWER_TIMEOUT).await.ok()?.into_figures()?.backup_findings?.loss
 }
 
 /// Makes the node forget its errors and losses, back up and greet the webhook at once. Returns whether it has
 /// accepted.
 pub(crate) async fn start_over(client: &mut ControlClient) -> Result<bool, WorldError> {
-    Ok(ask(client, &Call::BackupStartOver).await?.is_some())
+    Ok(ask(client, &ControlRequest::BackupStartOver).await?.is_some())
 }
 
-async fn ask(client: &mut ControlClient, call: &Call) -> Result<Option<Report>, WorldError> {
-    Ok(match client.call(call, ANSWER_TIMEOUT).await? {
-        CallReply::BackupReport(report) => report.map(|report| *report),
+async fn ask(client: &mut ControlClient, call: &ControlRequest) -> Result<Option<Report>, WorldError> {
+    Ok(match client.ask(call, ANSWER_TIMEOUT).await? {
+        ControlReply::BackupReport(report) => report.map(|report| *report),
         _ => None,
     })
 }

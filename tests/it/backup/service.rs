@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dkc_cluster::backup_node::{NODE_DIR_VARIABLE, Report, SERVICE_ARGUMENT, SETTINGS_FILE};
-use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -27,14 +27,18 @@ fn processes(node: &Path, argument: &str) -> Vec<i32> {
     all.filter(|pid| has(pid, "cmdline", argument) && has(pid, "environ", &variable)).collect()
 }
 
-fn ask(node: &Path, call: &Call) -> Option<CallReply> {
-    let answer =
-        Command::new(node.join("dkcd")).args(["ctl", "--dir"]).arg(node).arg(call.to_line()).output().ok()?;
-    CallReply::of_line(&String::from_utf8_lossy(&answer.stdout))
+fn ask(node: &Path, call: &ControlRequest) -> Option<ControlReply> {
+    let answer = Command::new(node.join("dkcd"))
+        .args(["ctl", "--dir"])
+        .arg(node)
+        .arg(call.to_json().unwrap())
+        .output()
+        .ok()?;
+    ControlReply::from_json(&String::from_utf8_lossy(&answer.stdout)).ok()
 }
 
 fn report(node: &Path) -> Option<Report> {
-    let CallReply::BackupReport(report) = ask(node, &Call::BackupReport)? else { return None };
+    let ControlReply::BackupReport(report) = ask(node, &ControlRequest::BackupReport)? else { return None };
     report.map(|report| *report)
 }
 
@@ -74,7 +78,7 @@ fn a_backup_service_runs_once_across_crashes_and_replaces_a_bad_backup() {
     let running = successors(running);
     loopback.crash("c0-slave0");
     let running = successors(running);
-    ask(&node, &Call::Restart);
+    ask(&node, &ControlRequest::Restart);
     successors(running);
     assert_eq!(report(&node).expect("a report").backup.backup.as_ref(), Some(&first));
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::{MemberNo, Namespace};
 use dkc_base::text::count;
 use dkc_base::units::Unit;
-use dkc_cluster::call::Figures;
+use dkc_cluster::control::Figures;
 
 use super::{DiagnosisContext, Kind, Problem, Severity};
 use crate::facts::ring_facts::amount;

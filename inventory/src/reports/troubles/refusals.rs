@@ -3,7 +3,7 @@
 
 use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_base::text::count;
-use dkc_cluster::call::Figures;
+use dkc_cluster::control::Figures;
 
 use super::{DiagnosisContext, Kind, Problem, Severity};
 use crate::wanted::model::{Inventory, NodeName};

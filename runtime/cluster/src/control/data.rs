@@ -273,7 +273,9 @@ pub(super) fn serialize<S: Serializer>(reply: &Reply, serializer: S) -> Result<S
         Reply::Count { records, bytes } => ReplyJson::Count { records: *records, bytes: *bytes },
         Reply::WrongType => ReplyJson::WrongType,
         Reply::Value(value) => ReplyJson::Answer(AnswerJson::from(value)),
-        Reply::OutOfRange | Reply::Done | Reply::Moved(_) | Reply::Switching => return Err(unsupported(reply)),
+        Reply::OutOfRange | Reply::Done | Reply::Moved(_) | Reply::Switching => {
+            return Err(unsupported(reply));
+        }
     };
     json.serialize(serializer)
 }

@@ -8,7 +8,7 @@ use dkc_base::ids::Namespace;
 use serde::Deserialize;
 
 use super::exported::plain::PlainRecord;
-use super::{ControlReply, ControlRequest, RollCallAnswer};
+use super::{ControlReply, ControlRequest, RollCallAnswer, call_form};
 
 /// Parses an import of plain strings in one pass. For a tagged enum, serde would buffer all records first.
 fn parse_plain_import(line: &str) -> Option<ControlRequest> {
@@ -29,13 +29,14 @@ impl ControlRequest {
     /// Parses one line of the control socket.
     #[inline(never)]
     pub fn from_json(line: &str) -> serde_json::Result<ControlRequest> {
-        parse_plain_import(line).map_or_else(|| serde_json::from_str(line), Ok)
+        let other_form = parse_plain_import(line).map(Ok).or_else(|| call_form::decode_request(line));
+        other_form.unwrap_or_else(|| serde_json::from_str(line))
     }
 
     /// Returns the request as one line, without a line break.
     #[inline(never)]
     pub fn to_json(&self) -> serde_json::Result<String> {
-        serde_json::to_string(self)
+        serde_json::to_string(self).or_else(|skipped| call_form::encode_request(self).ok_or(skipped))
     }
 }
 
@@ -43,13 +44,13 @@ impl ControlReply {
     /// Parses one line of the control socket.
     #[inline(never)]
     pub fn from_json(line: &str) -> serde_json::Result<ControlReply> {
-        serde_json::from_str(line)
+        call_form::decode_reply(line).unwrap_or_else(|| serde_json::from_str(line))
     }
 
     /// Returns the reply as one line, without a line break.
     #[inline(never)]
     pub fn to_json(&self) -> serde_json::Result<String> {
-        serde_json::to_string(self)
+        serde_json::to_string(self).or_else(|skipped| call_form::encode_reply(self).ok_or(skipped))
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! A line that starts with `{` is a [`ControlRequest`], and the reply is one line with a [`ControlReply`].
 //! Any other line is a text command such as `VERSION` or `SELFSTATUS` (see [`crate::member`]). Its reply is
-//! text, after which the node closes the connection. The list of requests is closed, and [`crate::call`]
-//! continues it.
+//! text, after which the node closes the connection. The variants that serde skips are encoded in
+//! `call_form.rs`, so use `to_json` and `from_json`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,9 @@ use dkc_base::ids::{
 use dkc_kv::Reply;
 use serde::{Deserialize, Serialize};
 
+use crate::backup_node::Report;
 use crate::feed::{FeedStatus, PartnerLink};
+use crate::layout::{LayoutError, LayoutRecord, LayoutReply, LayoutRequest};
 use crate::meta::{
     EnrolledSlave, MemberChange, MembershipOperation, Merge, NewToken, OperationId, TokenView,
 };
@@ -26,11 +28,13 @@ use crate::versions::{DiskFormats, ProgramVersions};
 mod activity;
 mod answer;
 mod blob;
+mod call_form;
 mod cause;
 pub mod crossings;
 mod data;
 mod exported;
 mod feed;
+mod figures;
 mod health;
 mod history;
 mod import;
@@ -47,9 +51,11 @@ mod workers;
 pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, SlowCommand};
 pub use blob::BadBase64;
 pub use cause::Cause;
+use crossings::{OversizedCall, PairCrossings};
 pub use data::DataRequest;
 pub use exported::{ExportedContent, ExportedRecord, is_inside_collection};
 pub use feed::FeedHistoryId;
+pub use figures::{Figures, Refusals};
 pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 pub use import::ImportGuard;
@@ -313,6 +319,42 @@ pub enum ControlRequest {
     },
     /// Returns the status of the node's background workers.
     Workers,
+    /// Returns the node's [`Figures`].
+    #[serde(skip)]
+    Figures,
+    /// Asks an initial member when it first started.
+    #[serde(skip)]
+    FirstStart,
+    /// Asks a server about layouts, or changes one.
+    #[serde(skip)]
+    Layout(LayoutRequest),
+    /// Asks a slave which commands would cross slots if their namespace were spread.
+    #[serde(skip)]
+    Crossings,
+    /// Asks a server which calls would exceed a limit if their namespace were spread.
+    #[serde(skip)]
+    OversizedCalls,
+    /// Makes a slave begin a restart in place. It does not wait for the result.
+    #[serde(skip)]
+    Restart,
+    /// Asks a slave about that restart. Nothing answers at the moment when the program is replaced.
+    #[serde(skip)]
+    RestartProgress,
+    /// Returns the report of a backup node.
+    #[serde(skip)]
+    BackupReport,
+    /// Makes a backup node begin as it does with new settings, and returns its report.
+    #[serde(skip)]
+    BackupStartOver,
+    /// Asks `dkcd salvage` for the attempts of which these tablets have commit records.
+    #[serde(skip)]
+    SalvageCommits(Vec<TabletId>),
+    /// Makes later pages of `dkcd salvage` include the prepared parts of these attempts. Idempotent.
+    #[serde(skip)]
+    SalvageResolve(Vec<String>),
+    /// Asks `dkcd salvage` which twins served in this tablet.
+    #[serde(skip)]
+    SalvageLinks(TabletId),
 }
 
 impl ControlRequest {
@@ -418,6 +460,36 @@ pub enum ControlReply {
         /// The member's Raft id. A retry returns the same id.
         node_id: NodeId,
     },
+    /// The reply to [`ControlRequest::Figures`].
+    #[serde(skip)]
+    Figures(Box<Figures>),
+    /// The time of the first start, in milliseconds since the Unix epoch.
+    #[serde(skip)]
+    FirstStart(u64),
+    /// The reply to [`ControlRequest::Layout`].
+    #[serde(skip)]
+    Layout(Box<LayoutReply>),
+    /// The counts of each Redis pair.
+    #[serde(skip)]
+    Crossings(Vec<PairCrossings>),
+    /// The findings of all replicas on a server, since each was opened.
+    #[serde(skip)]
+    OversizedCalls(Vec<OversizedCall>),
+    /// The reply to [`ControlRequest::Restart`] and [`ControlRequest::RestartProgress`].
+    #[serde(skip)]
+    Restart(RestartProgress),
+    /// The report, or `None` from a slave that is no backup node.
+    #[serde(skip)]
+    BackupReport(Option<Box<Report>>),
+    /// The names of committed attempts.
+    #[serde(skip)]
+    Commits(Vec<String>),
+    /// The tablets in which [`ControlRequest::SalvageResolve`] has failed.
+    #[serde(skip)]
+    Unresolved(Vec<TabletId>),
+    /// The reply to [`ControlRequest::SalvageLinks`].
+    #[serde(skip)]
+    Links(Vec<dkc_kv::layout::Link>),
     /// The request was refused or has failed. Nothing changed, unless `is_outcome_unknown` is set.
     Error {
         /// A human-readable message.
@@ -441,6 +513,28 @@ impl ControlReply {
     pub fn unknown(message: impl Into<String>) -> ControlReply {
         ControlReply::Error { message: message.into(), is_outcome_unknown: true, is_unreachable: false }
     }
+
+    /// Returns the figures, if the node has sent them.
+    pub fn into_figures(self) -> Option<Figures> {
+        if let ControlReply::Figures(figures) = self { Some(*figures) } else { None }
+    }
+
+    /// Returns the outcome of a [`ControlRequest::Layout`].
+    pub fn into_layout(self) -> LayoutReply {
+        match self {
+            ControlReply::Layout(reply) => *reply,
+            _ if self.cause() == Some(Cause::UnknownRequest) => {
+                Err(LayoutError::Refused(dkc_kv::NOT_EVERYWHERE.into()))
+            }
+            ControlReply::Error { message, .. } => Err(LayoutError::Refused(message)),
+            _ => Err(LayoutError::Refused("the server's reply is unreadable".into())),
+        }
+    }
+}
+
+/// Returns the record in a reply to [`LayoutRequest::Status`], or the reason why there is none.
+pub fn layout_record(reply: LayoutReply) -> Result<LayoutRecord, String> {
+    reply.map_err(|(LayoutError::Refused(reason) | LayoutError::Unavailable(reason))| reason)
 }
 
 /// The tokens and slaves that one server knows.

@@ -1,7 +1,7 @@
 //! Reads the facts that control replies and the meta state hold only as text.
 //!
 //! *Invariant:* these texts never change, because nodes of earlier releases send and store them. The list is
-//! closed, because a [`Call`](crate::call::Call) has a typed reply.
+//! closed, so a new fact gets a field.
 
 use dkc_kv::Refusal;
 

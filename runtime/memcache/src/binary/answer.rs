@@ -113,7 +113,9 @@ pub fn write_packet(out: &mut BytesMut, head: Head, key: &[u8], reply: &Reply) -
             return false;
         }
         Reply::Number { .. }
-        | Reply::Keys { .. } | Reply::Moved(_) | Reply::Switching
+        | Reply::Keys { .. }
+        | Reply::Moved(_)
+        | Reply::Switching
         | Reply::Count { .. }
         | Reply::OutOfRange
         | Reply::Value(_) => Status::Internal,

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ControlRequest, Latency, RoleStatus, SAMPLE_S, Sample};
 use dkc_platform::task::spawn_blocking;
@@ -121,10 +120,6 @@ impl History {
 }
 
 impl Handler for History {
-    fn call(&self, call: Call) -> BoxFuture<'_, CallReply> {
-        self.node.call(call)
-    }
-
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             if let ControlRequest::History { from_s, step_s } = request {

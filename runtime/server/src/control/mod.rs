@@ -11,7 +11,6 @@ mod snapshot;
 
 use std::sync::Arc;
 
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
 use dkc_cluster::feed::{FeedReply, FeedRequest};
 use dkc_cluster::member::{ControlWord, status_text};
@@ -39,20 +38,6 @@ impl ServerControl {
 }
 
 impl Handler for ServerControl {
-    fn call(&self, call: Call) -> BoxFuture<'_, CallReply> {
-        Box::pin(async move {
-            match call {
-                Call::Figures => CallReply::Figures(self.server.figures()),
-                Call::FirstStart => crate::first_start::reply(self.server.directory()).await,
-                Call::OversizedCalls => CallReply::OversizedCalls(self.server.oversized_calls()),
-                Call::Layout(request) => {
-                    CallReply::Layout(Box::new(self.server.layouts().serve(request).await))
-                }
-                _ => CallReply::Unknown,
-            }
-        })
-    }
-
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             match request {
@@ -97,13 +82,32 @@ impl Handler for ServerControl {
                     self.export_keys(namespace, &keys, cursor.as_deref()).await
                 }
                 ControlRequest::EndCut { id } => self.release_snapshot(id).await,
-                ControlRequest::Salvage | ControlRequest::SalvagePage { .. } | ControlRequest::EndSalvage => {
+                ControlRequest::Salvage
+                | ControlRequest::SalvagePage { .. }
+                | ControlRequest::EndSalvage
+                | ControlRequest::SalvageCommits(_)
+                | ControlRequest::SalvageResolve(_)
+                | ControlRequest::SalvageLinks(_) => {
                     ControlReply::refusal("this server is running; a recovery reads only stopped ones")
                 }
                 ControlRequest::History { .. } => {
                     ControlReply::refusal("only the control socket has the history")
                 }
-                ControlRequest::Console { .. } => ControlReply::refusal("a server has no pairs; ask a slave"),
+                ControlRequest::Restart
+                | ControlRequest::RestartProgress
+                | ControlRequest::BackupReport
+                | ControlRequest::BackupStartOver => {
+                    ControlReply::refusal("only a slave serves this request")
+                }
+                ControlRequest::Console { .. } | ControlRequest::Crossings => {
+                    ControlReply::refusal("a server has no pairs; ask a slave")
+                }
+                ControlRequest::Figures => ControlReply::Figures(Box::new(self.server.figures())),
+                ControlRequest::FirstStart => crate::first_start::reply(self.server.directory()).await,
+                ControlRequest::OversizedCalls => ControlReply::OversizedCalls(self.server.oversized_calls()),
+                ControlRequest::Layout(request) => {
+                    ControlReply::Layout(Box::new(self.server.layouts().serve(request).await))
+                }
                 ControlRequest::Workers => ControlReply::Workers(self.server.workers().statuses()),
                 ControlRequest::Metrics => ControlReply::Text(self.server.metrics_text()),
                 ControlRequest::Word { line } => self.answer_control_word(&line).await,

@@ -31,7 +31,8 @@ impl Tablets {
     async fn write(&self, tablet: TabletId, write: LayoutWrite) -> Result<Option<Vec<Key>>, String> {
         let mut retry = Retry::within(DRAIN_TIMEOUT, DRAIN_POLL_INTERVAL);
         loop {
-            let reply = self.router.execute_on(tablet, Command::Write(Write::Layout(Box::new(write.clone())))).await;
+            let reply =
+                self.router.execute_on(tablet, Command::Write(Write::Layout(Box::new(write.clone())))).await;
             let reply = reply.map_err(|error| format!("tablet {tablet}: {error}"))?;
             match LayoutReply::of_reply(&reply).ok_or("unexpected reply of a tablet")? {
                 LayoutReply::Done(misfits) => return Ok(Some(misfits)),

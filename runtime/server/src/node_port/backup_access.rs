@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use dkc_cluster::backup_node::CONSUMER_PREFIX;
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ConsumerKind, FeedRequest};
 use dkc_cluster::wire::{Frame, Kind};
@@ -61,20 +60,8 @@ impl BackupAccess {
         if let Some(part) = next {
             return part;
         }
-        let line = match std::str::from_utf8(body).ok().and_then(Call::of_line) {
-            Some(Ok(call)) => self.reply_to_call(call).await.to_line(),
-            Some(Err(unknown)) => unknown.to_line(),
-            None => self.reply_to(body).await.to_json().unwrap_or_default(),
-        };
+        let line = self.reply_to(body).await.to_json().unwrap_or_default();
         self.remainders.lock().first_part(Bytes::from(line))
-    }
-
-    async fn reply_to_call(&self, call: Call) -> CallReply {
-        match self.handler.get().and_then(Weak::upgrade) {
-            _ if !is_allowed_call(&call) => CallReply::Failed(NOT_ALLOWED.into()),
-            Some(handler) => handler.call(call).await,
-            None => CallReply::Failed(NOT_RUNNING.into()),
-        }
     }
 
     async fn reply_to(&self, body: &[u8]) -> ControlReply {
@@ -96,10 +83,6 @@ impl BackupAccess {
 const NOT_ALLOWED: &str = "a backup node may not make this request";
 const NOT_RUNNING: &str = "this server is starting or stopping";
 
-fn is_allowed_call(call: &Call) -> bool {
-    matches!(call, Call::Figures | Call::FirstStart)
-}
-
 fn is_allowed(request: &ControlRequest) -> bool {
     match request {
         ControlRequest::Status { .. }
@@ -107,6 +90,8 @@ fn is_allowed(request: &ControlRequest) -> bool {
         | ControlRequest::Meta
         | ControlRequest::Metrics
         | ControlRequest::Workers
+        | ControlRequest::Figures
+        | ControlRequest::FirstStart
         | ControlRequest::Cut { .. }
         | ControlRequest::CutPage { .. }
         | ControlRequest::EndCut { .. }

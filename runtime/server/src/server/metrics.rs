@@ -1,8 +1,7 @@
 //! Formats a server's metrics for Prometheus. The metric names are defined in `dkc_cluster::metrics`.
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::call::Figures;
-use dkc_cluster::control::{PeerHealth, QuotaStatus};
+use dkc_cluster::control::{Figures, PeerHealth, QuotaStatus};
 use dkc_cluster::metrics;
 use dkc_cluster::metrics::Metric;
 use dkc_cluster::scrape_targets::members_by_host;

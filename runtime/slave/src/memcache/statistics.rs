@@ -159,7 +159,9 @@ impl WriteKind {
             | Write::Operations(_)
             | Write::Effects(_)
             | Write::Win { .. }
-            | Write::Standby(_) | Write::Layout(_) | Write::LoadTable { .. }
+            | Write::Standby(_)
+            | Write::Layout(_)
+            | Write::LoadTable { .. }
             | Write::Notify { .. } => WriteKind::Store,
         }
     }

@@ -1,6 +1,6 @@
 //! Tests the counts of the commands that would cross slots in a spread namespace.
 
-use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 
 use super::budget::Client;
 
@@ -20,9 +20,11 @@ async fn a_one_slot_pair_counts_the_commands_that_would_fail_or_become_slower() 
         client.ask(line).await;
     }
     let socket = slave.directory.join(dkc_cluster::config::layout::CONTROL_SOCKET);
-    let ask = move || dkc_node::control::ask(&socket, &Call::Crossings.to_line(), super::LIMIT).unwrap();
-    let reply = CallReply::of_line(&tokio::task::spawn_blocking(ask).await.unwrap());
-    let Some(CallReply::Crossings(pairs)) = reply else { panic!("{reply:?}") };
+    let ask = move || {
+        dkc_node::control::ask(&socket, &ControlRequest::Crossings.to_json().unwrap(), super::LIMIT).unwrap()
+    };
+    let reply = ControlReply::from_json(&tokio::task::spawn_blocking(ask).await.unwrap()).ok();
+    let Some(ControlReply::Crossings(pairs)) = reply else { panic!("{reply:?}") };
     let pair = pairs.iter().find(|pair| pair.namespace.as_str() == "{one}").unwrap();
     let rows = pair.crossings.iter();
     let rows = rows.map(|row| format!("{} {:?} {} {}", row.command, row.effect, row.count, row.example_key));

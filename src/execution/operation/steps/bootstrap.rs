@@ -2,7 +2,7 @@
 
 use dkc_archive::Bootstrap;
 use dkc_base::ids::ClusterName;
-use dkc_cluster::call::{Call, CallReply};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_platform::concurrent::join_all;
 
 use super::servers::{ANSWER_TIMEOUT, Servers};
@@ -13,11 +13,13 @@ impl Servers<'_> {
     /// Prefers the servers' record, which all operators and the backup node share. If no initial member has
     /// recorded its first start, as in an old cluster, only this inventory's journals can know.
     pub(super) async fn last_bootstrap(&self, cluster: &ClusterName) -> Option<Bootstrap> {
-        let queries =
-            self.endpoints.iter().map(|endpoint| self.call(endpoint, &Call::FirstStart, ANSWER_TIMEOUT));
+        let queries = self
+            .endpoints
+            .iter()
+            .map(|endpoint| self.request(endpoint, &ControlRequest::FirstStart, ANSWER_TIMEOUT));
         let replies = join_all(queries).await;
         let times_ms = replies.into_iter().filter_map(|reply| match reply {
-            Ok(CallReply::FirstStart(at_ms)) => Some(at_ms),
+            Ok(ControlReply::FirstStart(at_ms)) => Some(at_ms),
             _ => None,
         });
         match times_ms.min() {

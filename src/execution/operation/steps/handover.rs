@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use dkc_cluster::call::{Call, CallReply};
-use dkc_cluster::control::RestartProgress;
+use dkc_cluster::control::{ControlReply, ControlRequest, RestartProgress};
 use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::planning::Step;
 use dkc_platform::retry::Retry;
@@ -37,10 +36,10 @@ pub(super) async fn restart_in_place(
     if service::has_newer_unit(host, manager, dir).await? {
         return Ok(None);
     }
-    let mut progress = ask(host, dir, &Call::Restart).await;
+    let mut progress = ask(host, dir, &ControlRequest::Restart).await;
     let (mut retry, mut stopped_polls) = (Retry::within(RESTART_TIMEOUT, POLL_INTERVAL), 0);
     while progress == Some(RestartProgress::Restarting) && retry.pause().await {
-        if let Some(answer) = ask(host, dir, &Call::RestartProgress).await {
+        if let Some(answer) = ask(host, dir, &ControlRequest::RestartProgress).await {
             progress = Some(answer);
         } else if service::state(host, dir).await? != service::NodeState::Running {
             stopped_polls += 1;
@@ -52,10 +51,10 @@ pub(super) async fn restart_in_place(
     Ok(progress)
 }
 
-/// Returns `None` if the slave does not answer, or does not know the call.
-async fn ask(host: &Host, dir: &str, call: &Call) -> Option<RestartProgress> {
-    match host.control(dir).await.ok()?.call(call, ANSWER_TIMEOUT).await {
-        Ok(CallReply::Restart(progress)) => Some(progress),
+/// Returns `None` if the slave does not answer, or does not know the request.
+async fn ask(host: &Host, dir: &str, call: &ControlRequest) -> Option<RestartProgress> {
+    match host.control(dir).await.ok()?.ask(call, ANSWER_TIMEOUT).await {
+        Ok(ControlReply::Restart(progress)) => Some(progress),
         _ => None,
     }
 }

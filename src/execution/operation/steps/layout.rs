@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dkc_cluster::call::Call;
+use dkc_cluster::control::ControlRequest;
 use dkc_cluster::layout::{LayoutError, LayoutRecord, LayoutReply, LayoutRequest};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::Endpoint;
@@ -29,13 +29,14 @@ pub(crate) async fn ask_layout(
     endpoints: &[Endpoint],
     request: &LayoutRequest,
 ) -> LayoutReply {
-    let (call, mut retry) = (Call::Layout(request.clone()), Retry::within(RETRY_TIMEOUT, RETRY_INTERVAL));
+    let (call, mut retry) =
+        (ControlRequest::Layout(request.clone()), Retry::within(RETRY_TIMEOUT, RETRY_INTERVAL));
     let mut last = "none of its servers is reachable".to_owned();
     for endpoint in endpoints.iter().cycle() {
         if let Some(entry) = inventory.host(&endpoint.host) {
             let asking = async {
                 let mut client = world.host(&endpoint.host, &entry).await?.control(&endpoint.dir).await?;
-                Ok::<_, WorldError>(client.call(&call, ANSWER_TIMEOUT).await?.into_layout())
+                Ok::<_, WorldError>(client.ask(&call, ANSWER_TIMEOUT).await?.into_layout())
             };
             last = match asking.await {
                 Ok(Err(LayoutError::Unavailable(reason))) => reason,

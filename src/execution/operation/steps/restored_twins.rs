@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dkc_archive::Selection;
 use dkc_archive::twins::{BackupTwins, Moves};
-use dkc_cluster::call::{Call, layout_record};
+use dkc_cluster::control::{ControlRequest, layout_record};
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest, Link};
 use dkc_inventory::twins::MovedNamespace;
 use dkc_platform::retry::Retry;
@@ -21,13 +21,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 impl Servers<'_> {
     async fn present_record(&self) -> Result<LayoutRecord, StepError> {
         let (call, mut retry) =
-            (Call::Layout(LayoutRequest::Status), Retry::times(ATTEMPTS_MAX, RETRY_PAUSE));
+            (ControlRequest::Layout(LayoutRequest::Status), Retry::times(ATTEMPTS_MAX, RETRY_PAUSE));
         let mut last = "none of its servers is reachable".to_owned();
         loop {
             for endpoint in self.endpoints {
                 self.stop_if_requested()?;
                 match self
-                    .call(endpoint, &call, REQUEST_TIMEOUT)
+                    .request(endpoint, &call, REQUEST_TIMEOUT)
                     .await
                     .map(|it| layout_record(it.into_layout()))
                 {

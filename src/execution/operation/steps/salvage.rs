@@ -18,8 +18,7 @@ use dkc_archive::{
 };
 use dkc_base::ids::{RingVersion, TabletId};
 use dkc_base::ordering::Order;
-use dkc_cluster::call::{Call, CallReply};
-use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, SnapshotPage, SnapshotPart};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, ExportedRecord, SnapshotPage, SnapshotPart};
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
@@ -201,8 +200,8 @@ impl Servers<'_> {
         let names = Vec::from_iter(commits.split_whitespace().map(str::to_owned));
         let mut failed = Vec::new();
         if !names.is_empty() {
-            failed = match salvager.client.call(&Call::SalvageResolve(names), PAGE_TIMEOUT).await? {
-                CallReply::Unresolved(tablets) => tablets,
+            failed = match salvager.client.ask(&ControlRequest::SalvageResolve(names), PAGE_TIMEOUT).await? {
+                ControlReply::Unresolved(tablets) => tablets,
                 other => return Err(call_error("finish its transactions", other)),
             };
         }
@@ -252,10 +251,12 @@ impl Servers<'_> {
                 break;
             }
         }
-        match salvager.client.call(&Call::SalvageLinks(part.tablet), PAGE_TIMEOUT).await? {
-            CallReply::Links(links) => copy.take(&page_of_links(part.tablet, &links))?,
+        match salvager.client.ask(&ControlRequest::SalvageLinks(part.tablet), PAGE_TIMEOUT).await? {
+            ControlReply::Links(links) => copy.take(&page_of_links(part.tablet, &links))?,
             // The plan has said that this replica is read only in part.
-            CallReply::Failed(_) if part.is_damaged() => {}
+            reply
+                if part.is_damaged() && reply.cause().is_some_and(|cause| cause != Cause::UnknownRequest) => {
+            }
             other => return Err(call_error("list its links", other)),
         }
         progress.manifest.chunks.extend(copy.finish()?);
@@ -314,17 +315,17 @@ async fn append_commits(
     commits: &mut String,
 ) -> Result<(), StepError> {
     parts.iter().try_for_each(|part| check_unchanged(salvager, part))?;
-    let call = Call::SalvageCommits(parts.iter().map(|part| part.tablet).collect());
-    match salvager.client.call(&call, PAGE_TIMEOUT).await? {
-        CallReply::Commits(names) => commits.extend(names.iter().flat_map(|name| [name, " "])),
+    let call = ControlRequest::SalvageCommits(parts.iter().map(|part| part.tablet).collect());
+    match salvager.client.ask(&call, PAGE_TIMEOUT).await? {
+        ControlReply::Commits(names) => commits.extend(names.iter().flat_map(|name| [name, " "])),
         other => return Err(call_error("list its committed transactions", other)),
     }
     Ok(())
 }
 
-fn call_error(action: &str, reply: CallReply) -> StepError {
+fn call_error(action: &str, reply: ControlReply) -> StepError {
     let reason = match reply {
-        CallReply::Failed(reason) => reason,
+        ControlReply::Error { message, .. } => message,
         _ => "its program does not know the request".to_owned(),
     };
     StepError::Refused(format!("the stopped server cannot {action}: {reason}"))

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dkc_cluster::call::{Call, CallReply};
 use dkc_cluster::control::{Cause, ControlReply, ControlRequest, NodeStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::Endpoint;
@@ -71,15 +70,6 @@ impl Servers<'_> {
         limit: Duration,
     ) -> Result<ControlReply, WorldError> {
         self.client(endpoint).await?.ask(request, limit).await
-    }
-
-    pub(crate) async fn call(
-        &self,
-        endpoint: &Endpoint,
-        call: &Call,
-        limit: Duration,
-    ) -> Result<CallReply, WorldError> {
-        self.client(endpoint).await?.call(call, limit).await
     }
 
     /// Returns `None` if the server does not answer.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, DataRequest, ReplicaRequest};
 use dkc_cluster::feed::{FeedRequest, Order};
+use dkc_cluster::layout::LayoutRequest;
 use dkc_kv::codec::decode_command;
 use dkc_kv::{Command, Reply, Value};
 
@@ -31,6 +32,8 @@ pub(crate) fn is_write(request: &ControlRequest) -> bool {
         Console { .. } => false,
         Found
         | PrepareStop
+        | Restart
+        | BackupStartOver
         | Reload
         | ReloadCertificates
         | Import { .. }
@@ -42,7 +45,10 @@ pub(crate) fn is_write(request: &ControlRequest) -> bool {
         | RevokeToken { .. }
         | Change { .. }
         | BackupDone { .. } => true,
-        // A `ring` subcommand that changes the ring is a plan, and a call notes a write itself.
+        Layout(request) => {
+            matches!(request, LayoutRequest::Start(..) | LayoutRequest::Abort(_) | LayoutRequest::Adopt(_))
+        }
+        // A `ring` subcommand that changes the ring is a plan.
         Word { .. } => false,
         Data(DataRequest::Keys { .. } | DataRequest::Count { .. })
         | Status { .. }
@@ -65,6 +71,15 @@ pub(crate) fn is_write(request: &ControlRequest) -> bool {
         | Program
         | RollCall { .. }
         | Workers
+        | Figures
+        | FirstStart
+        | Crossings
+        | OversizedCalls
+        | RestartProgress
+        | BackupReport
+        | SalvageCommits(_)
+        | SalvageResolve(_)
+        | SalvageLinks(_)
         | Activity => false,
     }
 }
