@@ -75,7 +75,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("destroy"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = DestroyRequest { operation: operation::begin(session), target, with_roots };
-    let plan = planning::destroy_with(&inventory, &observed, &request, allow_silent)
+    let plan = planning::destroy(&inventory, &observed, &request, allow_silent)
         .map_err(operation::refused("destroy"))?;
     let mut forgotten = request.target.nodes(&inventory).map_err(operation::refused("destroy"))?;
     forgotten.retain(|node| inventory.host_of(node).is_none_or(|host| observed.facts(&host).is_some()));

@@ -284,8 +284,8 @@ pub(crate) async fn carry_out(
     let mut launch = request(session, operation::begin(session), name, &edited)?;
     (launch.restore, launch.past) = (restore, past);
     let saved = start::revocations_to_restore(session, inventory, name)?;
-    let mut plan = planning::launch_with_size_check(inventory, &observed, &launch, growth, &saved)
-        .map_err(operation::refused(verb))?;
+    let mut plan =
+        planning::launch(inventory, &observed, &launch, growth, &saved).map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     plan.impact.extend(notes);
     let record = InventoryChanges {

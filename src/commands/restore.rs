@@ -239,7 +239,7 @@ async fn restore(session: &mut Session, args: Args, moves: Moves) -> Result<(), 
     let past = operation::past(&session.store.journal_dir());
     let request = RestoreRequest::new(operation::begin(session), cluster, records, past);
     let make_plan = |inventory: &Inventory, observed: &ObservedState| {
-        planning::restore_with_size_check(inventory, observed, &request, growth.clone())
+        planning::restore(inventory, observed, &request, growth.clone())
             .map_err(operation::refused("restore"))
     };
     let mut plan = make_plan(&inventory, &observed)?;

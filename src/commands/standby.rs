@@ -290,7 +290,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         (edited.inventory.clone(), observed, Some(edited))
     };
     let saved = start::revocations_to_restore(session, &inventory, &standby)?;
-    let mut plan = planning::create_standby_with_revocations(&inventory, &observed, &request, &saved)
+    let mut plan = planning::create_standby(&inventory, &observed, &request, &saved)
         .map_err(operation::refused("standby"))?;
     plan.impact.extend(edited.iter().flat_map(|edited| edited.lines.clone()));
     let founded = Vec::from_iter(edited.is_some().then(|| standby.clone()));

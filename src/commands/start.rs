@@ -66,8 +66,8 @@ pub(crate) async fn run_target(session: &mut Session, target: Target) -> Result<
         Target::Servers { cluster, .. } => revocations_to_restore(session, &inventory, cluster)?,
         _ => BTreeMap::new(),
     };
-    let mut plan = planning::start_with_revocations(&inventory, &observed, &request, &saved)
-        .map_err(operation::refused("start"))?;
+    let mut plan =
+        planning::start(&inventory, &observed, &request, &saved).map_err(operation::refused("start"))?;
     let nodes = request.target.nodes(&inventory).map_err(operation::refused("start"))?;
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("start"))?;

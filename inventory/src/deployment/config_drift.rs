@@ -143,7 +143,7 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
         ConfigAction::Reload(change) => changed_rows(node, in_use(&view), wanted, &change),
         ConfigAction::Restart(Some(change)) => changed_rows(node, in_use(&view), wanted, &change),
         ConfigAction::Write => {
-            let written = view.written_file();
+            let written = view.written_config();
             let change =
                 written.as_ref().zip(wanted.as_ref()).map(|(written, wanted)| written.change_to(wanted));
             match change.filter(|change| !view.is_running() && *change != ConfigChange::default()) {

@@ -56,7 +56,7 @@ pub(crate) struct ForeignSettings<'a> {
 impl<'a> ForeignSettings<'a> {
     fn for_node(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<ForeignSettings<'a>> {
         let author = foreign_author(inventory, node, view)?;
-        let written = view.written_file()?;
+        let written = view.written_config()?;
         let wanted = render::as_read(&render::installed_config(inventory, node, view)?, view);
         let is_same_node = written.node_uuid == wanted.node_uuid;
         let base =
@@ -179,7 +179,7 @@ pub(crate) fn divergences<'a>(
     let servers = inventory.servers_of(name);
     let newest = servers.iter().filter_map(view).max_by_key(|view| &view.config_written_at);
     let time = newest.and_then(|view| view.config_written_at.as_ref());
-    let newest = newest.and_then(|view| view.written_file());
+    let newest = newest.and_then(|view| view.written_config());
     let is_superseded = |server: &ForeignSettings<'_>| {
         let is_older = server.node.is_server() && time.is_some_and(|time| server.author.time < *time);
         let differs = |newest: &NodeConfig| {

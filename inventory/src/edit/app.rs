@@ -12,7 +12,7 @@ use dkc_cluster::config::{Pair, PasswordHash, Protocol};
 use dkc_kv::quota::Quota;
 
 use super::pair::{
-    ModifyPair, OldPassword, check_free, database_notes, is_same_listener, modify_pair_with, validate_pairs,
+    ModifyPair, OldPassword, check_free, database_notes, is_same_listener, modify_pair, validate_pairs,
 };
 use super::slave::{RegisterSlave, register_slave};
 use super::{Change, EditError, EditOutcome, UuidSource, check_listen};
@@ -243,17 +243,11 @@ pub fn modify_app(
         let request = ModifyPair {
             id,
             listen: Some(pair.listen.clone()),
-            new_listen: None,
-            protocol: None,
-            namespace: None,
-            upstream: Change::Keep,
-            upstream_writes: None,
-            upstream_access: Default::default(),
-            staleness_max_ms: Change::Keep,
-            cache: Change::Keep,
             password: password.map_or(Change::Keep, Change::Set),
+            old_password: old,
+            ..ModifyPair::default()
         };
-        after = modify_pair_with(&after, &request, old, &Change::Keep)?.inventory;
+        after = modify_pair(&after, &request)?.inventory;
     }
     Ok(EditOutcome::from(inventory, after, Vec::new()))
 }

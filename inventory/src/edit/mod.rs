@@ -49,8 +49,7 @@ pub(crate) use host::{apply as apply_to_host, check_host, kept_settings};
 pub use host::{is_default_data_dir, is_valid_host, with_data_dirs};
 pub use launch::{LaunchCluster, launch_cluster, spare_hosts};
 pub use pair::{
-    ModifyPair, OldPassword, PairOptions, RegisterPair, UnregisterPair, modify_pair,
-    modify_pair_with_options, register_pair, register_pair_with_options, unregister_pair,
+    ModifyPair, OldPassword, RegisterPair, UnregisterPair, modify_pair, register_pair, unregister_pair,
 };
 pub(crate) use pair::{
     ROTATION_LABEL, TLS_LABEL, check_free, describe_read_options, is_same_listener, upstream_text,

@@ -37,10 +37,14 @@ pub struct RegisterPair {
     pub cache: Option<PairCache>,
     /// The hash of a new password. If the pair already exists with a password, it keeps the old one.
     pub password: Option<PasswordHash>,
+    /// The kind of Redis deployment that the pair presents to its clients.
+    pub emulate: Option<Emulation>,
+    /// Whether the pair is [atomic](Pair::atomic).
+    pub is_atomic: bool,
 }
 
 /// `modify pair`. `None` keeps a value. Takes effect with the next deploy.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ModifyPair {
     /// The slave that has the pair.
     pub id: SlaveId,
@@ -64,14 +68,11 @@ pub struct ModifyPair {
     pub cache: Change<PairCache>,
     /// The hash of a new password. A reset turns off both the password and TLS.
     pub password: Change<PasswordHash>,
-}
-
-/// Further settings for [`RegisterPair`] and [`ModifyPair`], which are released and cannot gain fields.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PairOptions {
+    /// The step of a password rotation.
+    pub old_password: OldPassword,
     /// The kind of Redis deployment that the pair presents to its clients.
     pub emulate: Change<Emulation>,
-    /// Whether the pair is [atomic](Pair::atomic). `None` keeps the setting, which is off in a new pair.
+    /// Whether the pair is [atomic](Pair::atomic).
     pub is_atomic: Option<bool>,
 }
 
@@ -84,28 +85,9 @@ pub struct UnregisterPair {
     pub listen: Option<String>,
 }
 
-/// Adds a pair. It is refused if another pair on the same host listens on an overlapping address.
+/// Adds a pair. It is refused if another pair on the same host listens on an overlapping address. A pair that
+/// has siblings gets their password instead of the new one.
 pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<EditOutcome, EditError> {
-    register_pair_with(inventory, request, None)
-}
-
-/// Like [`register_pair`], with an emulation. A pair that has siblings gets their password instead of the
-/// new one.
-pub(crate) fn register_pair_with(
-    inventory: &Inventory,
-    request: &RegisterPair,
-    emulate: Option<Emulation>,
-) -> Result<EditOutcome, EditError> {
-    let emulate = emulate.map_or(Change::Keep, Change::Set);
-    register_pair_with_options(inventory, request, &PairOptions { emulate, ..PairOptions::default() })
-}
-
-/// Like [`register_pair_with`], with all options.
-pub fn register_pair_with_options(
-    inventory: &Inventory,
-    request: &RegisterPair,
-    options: &PairOptions,
-) -> Result<EditOutcome, EditError> {
     let slave = known_slave(inventory, request.id)?;
     if !inventory.proxies_of(&slave.cluster).contains(&request.id) {
         let rule = "a backup node can have no pair; register another slave".into();
@@ -117,10 +99,10 @@ pub fn register_pair_with_options(
     pair.upstream = upstream_setting(request.upstream.clone(), request.upstream_writes)?;
     pair.upstream_access = request.upstream_access.clone().if_any();
     pair.staleness_max_ms = request.staleness_max_ms;
-    pair.atomic = options.is_atomic.unwrap_or(false);
+    pair.atomic = request.is_atomic;
     pair.cache = request.cache.clone();
     pair.password_sha256 = request.password;
-    pair.emulate = options.emulate.clone().given();
+    pair.emulate = request.emulate.clone();
     let named = pair.namespace.clone();
     inventory.follow_pair(&slave.cluster, &mut pair);
     if let Some(present) = slave.pairs.iter().find(|p| is_same_listener(&p.listen, &pair.listen)) {
@@ -277,9 +259,10 @@ pub(crate) fn describe_read_options(pair: &Pair) -> Vec<String> {
 pub(crate) const ROTATION_LABEL: &str = "also accepts its old password";
 
 /// The treatment of a pair's previous password.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum OldPassword {
     /// The pair keeps an old password that it has, unless its password changes.
+    #[default]
     Unchanged,
     /// The pair goes on accepting its present password beside the new one.
     Keep,
@@ -287,20 +270,11 @@ pub enum OldPassword {
     Drop,
 }
 
-/// Changes the pair that has the given listen address.
-pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOutcome, EditError> {
-    modify_pair_with(inventory, request, OldPassword::Unchanged, &Change::Keep)
-}
-
 /// Returns the old password that a pair accepts after `request`.
-fn old_password(
-    pair: &Pair,
-    request: &ModifyPair,
-    old: OldPassword,
-) -> Result<Option<PasswordHash>, EditError> {
+fn old_password(pair: &Pair, request: &ModifyPair) -> Result<Option<PasswordHash>, EditError> {
     let refuse =
         |rule: &str| Err(EditError::BadValue { what: "--keep-old-password".into(), rule: rule.into() });
-    match old {
+    match request.old_password {
         OldPassword::Keep if pair.password_sha256.is_none() => refuse("the pair has no password to keep"),
         OldPassword::Keep if pair.old_password_sha256.is_some() => {
             refuse("the pair already has an old password; drop it first with --reset old-password")
@@ -311,31 +285,15 @@ fn old_password(
     }
 }
 
-/// Like [`modify_pair`], with a step of a password rotation and a change of the emulation. A change of the
-/// passwords also applies to the pair's siblings.
-pub(crate) fn modify_pair_with(
-    inventory: &Inventory,
-    request: &ModifyPair,
-    old: OldPassword,
-    emulate: &Change<Emulation>,
-) -> Result<EditOutcome, EditError> {
-    let options = PairOptions { emulate: emulate.clone(), ..PairOptions::default() };
-    modify_pair_with_options(inventory, request, old, &options)
-}
-
-/// Like [`modify_pair_with`], with all options.
-pub fn modify_pair_with_options(
-    inventory: &Inventory,
-    request: &ModifyPair,
-    old: OldPassword,
-    options: &PairOptions,
-) -> Result<EditOutcome, EditError> {
+/// Changes the pair that has the given listen address. A change of the passwords also applies to the pair's
+/// siblings.
+pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOutcome, EditError> {
     let present = known_slave(inventory, request.id)?;
     let index = find_pair_index(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
     let mut pair = present.pairs[index].clone();
     pair.listen = request.new_listen.clone().unwrap_or(pair.listen);
-    pair.old_password_sha256 = old_password(&pair, request, old)?;
+    pair.old_password_sha256 = old_password(&pair, request)?;
     request.password.apply_optional(&mut pair.password_sha256);
     check_listen(&pair)?;
     pair.protocol = request.protocol.unwrap_or(pair.protocol);
@@ -351,10 +309,10 @@ pub fn modify_pair_with_options(
         .if_any();
     let before = pair.upstream.filter(|_| address.is_some()).map(|upstream| upstream.writes);
     pair.upstream = upstream_setting(address, request.upstream_writes.or(before))?;
-    pair.atomic = options.is_atomic.unwrap_or(pair.atomic);
+    pair.atomic = request.is_atomic.unwrap_or(pair.atomic);
     request.staleness_max_ms.apply_optional(&mut pair.staleness_max_ms);
     request.cache.apply_optional(&mut pair.cache);
-    options.emulate.apply_optional(&mut pair.emulate);
+    request.emulate.apply_optional(&mut pair.emulate);
     let has_new_passwords = !pair.passwords().eq(present.pairs[index].passwords());
     let sibling_notes = sibling_notes(&mut after, present, request.id, &pair, has_new_passwords);
     let changed = after.slaves.get_mut(&request.id).expect("looked up above");
@@ -372,7 +330,7 @@ pub fn modify_pair_with_options(
     lines.extend(sibling_notes);
     lines.extend(atomic_note);
     lines.extend(upstream_note);
-    if old == OldPassword::Keep {
+    if request.old_password == OldPassword::Keep {
         let (id, next) = (request.id, "once all applications use the new password");
         lines.push(format!("{next}: modify pair --id {id} --listen {listen} --reset old-password"));
     }

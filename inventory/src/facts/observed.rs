@@ -483,11 +483,6 @@ impl NodeView {
         NodeConfig::parse(self.config_text.as_deref()?, layout::CONFIG).ok()
     }
 
-    /// Like [`Self::written_config`], with the added parameters.
-    pub(crate) fn written_file(&self) -> Option<NodeConfig> {
-        NodeConfig::parse(self.config_text.as_deref()?, layout::CONFIG).ok()
-    }
-
     /// Returns the status that the node reported, if it is a server and answered.
     pub(crate) fn server_status(&self) -> Option<&ServerStatus> {
         self.status.as_ref()?.server()

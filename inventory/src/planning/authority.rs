@@ -182,7 +182,7 @@ fn certificate_names(inventory: &Inventory, place: &ObservedNode<'_>) -> BTreeSe
     let view = place.view();
     let mut kept = view.certificate.as_ref().map(|present| &present.addresses - &names).unwrap_or_default();
     if !kept.is_empty() {
-        let written = view.written_file().map(|file| file.registered_pairs()).unwrap_or_default();
+        let written = view.written_config().map(|file| file.registered_pairs()).unwrap_or_default();
         let mut dropped = BTreeSet::from_iter(listen_addresses(&written));
         for (address, host) in inventory.hosts.iter().filter(|(address, _)| **address != place.host) {
             dropped.extend(host.ssh_alias.iter().chain([address]).cloned());

@@ -337,7 +337,7 @@ pub(super) fn new_parameters_step(
     if !vocabulary.reads(view.config_text.as_deref()?) {
         return None;
     }
-    let (chosen, present) = (inventory.parameters_of_node(&place.node)?, view.written_file()?);
+    let (chosen, present) = (inventory.parameters_of_node(&place.node)?, view.written_config()?);
     let mut wanted = present.clone();
     for row in PARAMETERS {
         if row.name == FormatHold::PARAMETER

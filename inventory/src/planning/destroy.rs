@@ -102,17 +102,10 @@ fn installed_slaves(inventory: &Inventory, cluster: &ClusterName) -> Vec<String>
 
 /// Plans the removal of the target's services, directories and data. The target stays registered, so `deploy`
 /// would install it again without data.
+///
+/// With `allow_silent`, it leaves out the hosts that do not answer. Their nodes stay recorded as installed,
+/// so the cluster cannot be created again beside a server that may come back.
 pub fn destroy(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &DestroyRequest,
-) -> Result<Plan, PlanRefusals> {
-    destroy_with(inventory, observed, request, false)
-}
-
-/// Like [`destroy`]. With `allow_silent`, it leaves out the hosts that do not answer. Their nodes stay
-/// recorded as installed, so the cluster cannot be created again beside a server that may come back.
-pub fn destroy_with(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &DestroyRequest,

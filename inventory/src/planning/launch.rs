@@ -61,18 +61,10 @@ impl LaunchRequest {
     }
 }
 
-/// Plans all steps that a registered cluster still needs before it serves applications.
+/// Plans all steps that a registered cluster still needs before it serves applications, and checks that the
+/// restored records fit the disks and the quotas. If an interrupted launch has created the ring, the plan
+/// adds the `saved` revocations that the ring lacks.
 pub fn launch(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &LaunchRequest,
-) -> Result<Plan, PlanRefusals> {
-    launch_with_size_check(inventory, observed, request, Growth::default(), &BTreeMap::new())
-}
-
-/// Like [`launch()`], and also checks that the restored records fit the disks and the quotas. If an
-/// interrupted launch has created the ring, the plan adds the `saved` revocations that the ring lacks.
-pub fn launch_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &LaunchRequest,

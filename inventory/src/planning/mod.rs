@@ -115,12 +115,12 @@ pub use converge::backup_node::{disable_backup_node, enable_backup_node};
 pub use converge::{ConvergeRequest, converge};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
 pub(crate) use deploy::{exposure_refusals, restart_command};
-pub use destroy::{DestroyRequest, DestroyTarget, destroy, destroy_with};
+pub use destroy::{DestroyRequest, DestroyTarget, destroy};
 pub(crate) use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join};
-pub use launch::{LaunchRequest, launch, launch_with_size_check};
+pub use launch::{LaunchRequest, launch};
 pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance, refuse_own_machine};
 pub use membership_lock::{HolderState, MembershipChange, operation_words};
 pub use membership_resume::as_begun;
@@ -137,10 +137,7 @@ pub use replica_count::apply_with_replicas;
 pub use rescue::{Rescue, RescueRequest, rescue};
 pub use restart::{RestartRequest, restart};
 pub use restoration::{LiveRestoration, NewerSlots, Restoration};
-pub use restore::{
-    KeyCounts, LiveRestoreRequest, PastPlan, RestoreRequest, restore, restore_live,
-    restore_live_with_size_check, restore_with_size_check,
-};
+pub use restore::{KeyCounts, LiveRestoreRequest, PastPlan, RestoreRequest, restore, restore_live};
 pub use revive::{has_moving_servers, still_stopped};
 pub use ring::{RingRequest, RingSubcommand, ring};
 pub use scope::{Selection, Target};
@@ -148,12 +145,9 @@ use serde::{Deserialize, Serialize};
 pub use slaves::{InactiveSlaves, SlavesRequest, update_slaves};
 pub use splitting::SplitPlan;
 pub use staleness::{InventoryDigest, check_unchanged};
-pub use standby::{
-    StandbyRequest, create_standby, create_standby_with_revocations, link_token_label, promote_standby,
-    remove_standby,
-};
+pub use standby::{StandbyRequest, create_standby, link_token_label, promote_standby, remove_standby};
 pub use standby_limits::standby_limit_differences;
-pub use start::{StartRequest, start, start_with_revocations};
+pub use start::{StartRequest, start};
 pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 pub use stop::{StopRequest, stop};
 pub use summary::Screen;

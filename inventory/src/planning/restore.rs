@@ -66,18 +66,9 @@ impl RestoreRequest {
     }
 }
 
-/// Plans a restore. Refuses a cluster that has records, unless an interrupted restore of the same records
-/// left them.
+/// Plans a restore, and checks that the records fit the disks and the quotas. Refuses a cluster that has
+/// records, unless an interrupted restore of the same records left them.
 pub fn restore(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &RestoreRequest,
-) -> Result<Plan, PlanRefusals> {
-    restore_with_size_check(inventory, observed, request, Growth::default())
-}
-
-/// Like [`restore()`], and also checks that the records fit the disks and the quotas.
-pub fn restore_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RestoreRequest,
@@ -162,17 +153,8 @@ impl LiveRestoreRequest {
     }
 }
 
-/// Plans a restore into a cluster that is in use.
+/// Plans a restore into a cluster that is in use, and checks that the growth fits the disks and the quotas.
 pub fn restore_live(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &LiveRestoreRequest,
-) -> Result<Plan, PlanRefusals> {
-    restore_live_with_size_check(inventory, observed, request, Growth::default())
-}
-
-/// Like [`restore_live`], and also checks that the growth fits the disks and the quotas.
-pub fn restore_live_with_size_check(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &LiveRestoreRequest,

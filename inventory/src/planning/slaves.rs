@@ -96,7 +96,9 @@ pub fn update_slaves(
 
 /// Refuses the new ports of a running slave if another program uses them.
 fn new_port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> Vec<Refusal> {
-    let Some(written) = place.view().written_file().filter(|_| is_running(place)) else { return Vec::new() };
+    let Some(written) = place.view().written_config().filter(|_| is_running(place)) else {
+        return Vec::new();
+    };
     let own: Vec<SocketAddr> = written.pairs().iter().filter_map(|pair| pair.listen.parse().ok()).collect();
     let mut wanted = listeners(inventory, &place.node);
     wanted.retain(|(_, port)| own.iter().all(|address| address.port() != *port));

@@ -97,17 +97,9 @@ fn is_partner(inventory: &Inventory, status: &StandbyStatus, cluster: &ClusterNa
     inventory.clusters.get(cluster).is_some_and(|known| known.id == status.partner_id)
 }
 
-/// Plans to make a new cluster, an empty one or a former primary the standby.
+/// Plans to make a new cluster, an empty one or a former primary the standby. It adds the `saved` revocations
+/// that the ring of an interrupted launch lacks.
 pub fn create_standby(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &StandbyRequest,
-) -> Result<Plan, PlanRefusals> {
-    create_standby_with_revocations(inventory, observed, request, &BTreeMap::new())
-}
-
-/// Like [`create_standby`], and adds the `saved` revocations that the ring of an interrupted launch lacks.
-pub fn create_standby_with_revocations(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &StandbyRequest,

@@ -34,15 +34,6 @@ pub struct StartRequest {
     pub target: Target,
 }
 
-/// Plans to start the stopped nodes, and to bootstrap the cluster if it has no ring yet.
-pub fn start(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &StartRequest,
-) -> Result<Plan, PlanRefusals> {
-    start_with_revocations(inventory, observed, request, &BTreeMap::new())
-}
-
 /// Adds a step for each of the `saved` revocations that the running ring lacks.
 pub(super) fn revocation_steps(
     steps: &mut Steps,
@@ -58,9 +49,10 @@ pub(super) fn revocation_steps(
     }
 }
 
-/// Like [`start()`], but also adds the `saved` revocations that a running ring lacks. A bootstrap restores
-/// them itself, unless it is interrupted after it has created the ring.
-pub fn start_with_revocations(
+/// Plans to start the stopped nodes, and to bootstrap the cluster if it has no ring yet. It also adds the
+/// `saved` revocations that a running ring lacks. A bootstrap restores them itself, unless it is interrupted
+/// after it has created the ring.
+pub fn start(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &StartRequest,

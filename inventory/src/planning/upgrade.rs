@@ -309,7 +309,7 @@ fn server_unit_step(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<H
     if !place.node.is_server() || render::is_unit_as_written(view.unit_text.as_deref()?) == Some(false) {
         return None;
     }
-    service_step(inventory, place, &view.written_file()?)
+    service_step(inventory, place, &view.written_config()?)
 }
 
 /// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one

@@ -41,7 +41,7 @@ fn restore_after(stage: &Stage, cluster: &str, past: Vec<PastPlan>) -> Result<Pl
         records("d"),
         past,
     );
-    planning::restore(&stage.inventory, &stage.observed, &request)
+    planning::restore(&stage.inventory, &stage.observed, &request, Default::default())
 }
 
 fn restore(stage: &Stage, cluster: &str) -> Result<Plan, PlanRefusals> {

@@ -742,7 +742,7 @@ fn destroy_also_removes_what_members_that_left_have_left_behind() {
         target: planning::DestroyTarget::Cluster { name, with_slaves: true },
         with_roots: true,
     };
-    let removed: Vec<String> = descriptions(planning::destroy(&inventory, &observed, &request))
+    let removed: Vec<String> = descriptions(planning::destroy(&inventory, &observed, &request, false))
         .into_iter()
         .filter(|steps| steps.contains("with all its data"))
         .collect();

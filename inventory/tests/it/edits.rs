@@ -279,18 +279,13 @@ fn a_password_is_made_once_and_replaced_or_removed_on_request() {
 
     let modify = |new_listen: Option<&str>, password| {
         let request = edit::ModifyPair {
-            upstream_access: Default::default(),
             id: SlaveId(0),
             listen: Some("0.0.0.0:11311".into()),
             new_listen: new_listen.map(Into::into),
-            protocol: None,
-            namespace: None,
             // The upstream uses the same port on another host.
             upstream: Change::Set("10.0.0.9:11311".parse().unwrap()),
-            upstream_writes: None,
-            staleness_max_ms: Change::Keep,
-            cache: Change::Keep,
             password,
+            ..Default::default()
         };
         edit::modify_pair(&open, &request)
     };

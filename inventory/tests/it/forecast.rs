@@ -134,7 +134,7 @@ fn a_server_without_a_supervisor_restarts_after_the_stopped_ones_have_started() 
     let mut stage = Stage::three().with_server_down(1);
     view(&mut stage, 0).run = RunState::Orphaned { pid: 100 };
     let request = StartRequest { operation: operation("start"), target: servers(&[]) };
-    let plan = planning::start(&stage.inventory, &stage.observed, &request).unwrap();
+    let plan = planning::start(&stage.inventory, &stage.observed, &request, &Default::default()).unwrap();
     assert_eq!(plan.impact, ["c0 keeps serving; it tolerates 0 failures while a server restarts"]);
 }
 
@@ -252,7 +252,7 @@ fn a_server_that_was_started_after_the_plan_is_not_deleted() {
     let target = planning::DestroyTarget::Cluster { name: "c0".parse().unwrap(), with_slaves: true };
     let request = planning::DestroyRequest { operation: operation("destroy"), target, with_roots: false };
     let (plan, done) =
-        (planning::destroy(&stage.inventory, &stage.observed, &request).unwrap(), BTreeSet::new());
+        (planning::destroy(&stage.inventory, &stage.observed, &request, false).unwrap(), BTreeSet::new());
     let check =
         |stage: &Stage| Recheck::new(&plan, &done).check_start(&stage.inventory, &stage.observed, &done);
     assert_eq!(check(&stage), Ok(()));

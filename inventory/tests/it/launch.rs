@@ -58,7 +58,13 @@ fn planned_with(
     restore: Option<Restoration>,
     past: Vec<PastPlan>,
 ) -> Result<Plan, PlanRefusals> {
-    planning::launch(inventory, observed, &changed!(launch_request(inventory), restore, past))
+    planning::launch(
+        inventory,
+        observed,
+        &changed!(launch_request(inventory), restore, past),
+        Default::default(),
+        &Default::default(),
+    )
 }
 
 fn launch_request(inventory: &Inventory) -> LaunchRequest {
@@ -168,8 +174,7 @@ fn a_launch_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
         deploy_request().program,
         lab::authorities(),
     );
-    let plan =
-        planning::launch_with_size_check(inventory, observed, &request, Default::default(), &saved.into());
+    let plan = planning::launch(inventory, observed, &request, Default::default(), &saved.into());
     let steps = plan.unwrap().steps;
     let actions = steps.iter().filter_map(|step| step.action.on_cluster());
     let revoked: Vec<_> = actions.filter(|one| matches!(one, ClusterAction::RevokeSlave { .. })).collect();
@@ -214,7 +219,7 @@ fn a_repeated_standby_create_restores_the_missing_revocations_before_it_pairs() 
     request.launch = Some(launch_request(&inventory));
     let (uuid, id, by) = (NodeUuid(uuid::Uuid::from_u128(901)), SlaveId(7), "ann@admin1".to_owned());
     let saved = [(uuid, RevokedSlave { id, by: by.clone() })].into();
-    let plan = planning::create_standby_with_revocations(&inventory, &observed, &request, &saved).unwrap();
+    let plan = planning::create_standby(&inventory, &observed, &request, &saved).unwrap();
     let first = plan.steps.iter().find_map(|step| step.action.on_cluster());
     assert_eq!(first, Some(&ClusterAction::RevokeSlave { uuid, id, by }));
 }

@@ -188,7 +188,7 @@ impl Pair {
                 let (primary, standby) = (primary.parse().unwrap(), standby.parse().unwrap());
                 let (holder, backup) = (String::new(), ClusterAction::Canary);
                 let request = StandbyRequest::new(operation, primary, standby, holder, backup);
-                planning::create_standby(inventory, &observed, &request)
+                planning::create_standby(inventory, &observed, &request, &Default::default())
             }
             _ => panic!("the advice is no command: {command}"),
         }

@@ -357,7 +357,13 @@ fn a_deploy_of_configuration_renews_certificates_and_leaves_the_program() {
 fn a_first_start_bootstraps_the_ring() {
     let (inventory, observed) = deployed();
     check(
-        &planning::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap(),
+        &planning::start(
+            &inventory,
+            &observed,
+            &start_request(servers(&[]), "start cluster -n c0"),
+            &Default::default(),
+        )
+        .unwrap(),
         "\
 plan op-0000002a: start cluster -n c0
   inventory: generation 5 → 6
@@ -393,8 +399,13 @@ plan op-0000002a: start cluster -n c0
 #[test]
 fn starting_running_nodes_does_nothing() {
     let (inventory, observed) = running();
-    let plan =
-        planning::start(&inventory, &observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap();
+    let plan = planning::start(
+        &inventory,
+        &observed,
+        &start_request(servers(&[]), "start cluster -n c0"),
+        &Default::default(),
+    )
+    .unwrap();
     check(&plan, "start cluster -n c0: nothing to do\n");
 }
 
@@ -407,8 +418,7 @@ fn a_start_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
     stage.inventory.clusters.values_mut().for_each(|cluster| cluster.founded = false);
     let saved = [restored, missing].map(|uuid| (uuid, RevokedSlave { id, by: by.clone() }));
     let request = start_request(servers(&[]), "start cluster -n c0");
-    let plan =
-        planning::start_with_revocations(&stage.inventory, &stage.observed, &request, &saved.into()).unwrap();
+    let plan = planning::start(&stage.inventory, &stage.observed, &request, &saved.into()).unwrap();
     let actions: Vec<_> = plan.steps.iter().map(|step| step.action.on_cluster()).collect();
     assert_eq!(actions, [Some(&planning::ClusterAction::RevokeSlave { uuid: missing, id, by })]);
 }
@@ -417,7 +427,13 @@ fn a_start_after_an_interrupted_bootstrap_restores_the_missing_revocations() {
 fn a_start_waits_for_servers_that_do_not_answer_yet_and_then_bootstraps() {
     let (inventory, observed) = deployed();
     let start = |observed: &ObservedState| {
-        planning::start(&inventory, observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap()
+        planning::start(
+            &inventory,
+            observed,
+            &start_request(servers(&[]), "start cluster -n c0"),
+            &Default::default(),
+        )
+        .unwrap()
     };
     let steps = |plan: &Plan| -> Vec<String> { plan.steps.iter().map(|step| step.action.words()).collect() };
     // An earlier `start` was interrupted after its first two steps.
@@ -513,7 +529,8 @@ fn the_undo_command_of_a_plan_covers_only_the_nodes_that_it_changed() {
         planning::stop(&inventory, observed, &stop_request(servers(numbers), "stop")).unwrap()
     };
     let start = |observed: &ObservedState, numbers: &[u32]| {
-        planning::start(&inventory, observed, &start_request(servers(numbers), "start")).unwrap()
+        planning::start(&inventory, observed, &start_request(servers(numbers), "start"), &Default::default())
+            .unwrap()
     };
     let without_one = apply(&observed, &stop(&observed, &[1]));
     for numbers in [&[1][..], &[]] {
@@ -613,7 +630,7 @@ fn destroy_asks_for_the_name_and_removes_slaves_first() {
         target: DestroyTarget::Cluster { name: "c0".parse().unwrap(), with_slaves: true },
         with_roots: true,
     };
-    let plan = planning::destroy(&inventory, &observed, &request).unwrap();
+    let plan = planning::destroy(&inventory, &observed, &request, false).unwrap();
     assert_eq!(plan.warning(), "This operation loses data.");
     let text = plan.text();
     let lines: Vec<&str> =

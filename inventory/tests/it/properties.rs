@@ -243,14 +243,14 @@ proptest! {
         let (observed, inventory) = (apply(&observed, &deploy), record(&inventory, &deploy));
 
         let request = StartRequest { operation: lab::operation("start"), target: lab::servers(&[]) };
-        let start = planning::start(&inventory, &observed, &request).unwrap();
+        let start = planning::start(&inventory, &observed, &request, &Default::default()).unwrap();
         let half = apply_some(&observed, &start, start.steps.len() * cut / 100);
-        let rest = planning::start(&inventory, &half, &request).unwrap();
+        let rest = planning::start(&inventory, &half, &request, &Default::default()).unwrap();
         let (observed, inventory) = (apply(&half, &rest), record(&inventory, &start));
-        prop_assert!(planning::start(&inventory, &lab::answering(&inventory, &observed), &request).unwrap().is_empty());
+        prop_assert!(planning::start(&inventory, &lab::answering(&inventory, &observed), &request, &Default::default()).unwrap().is_empty());
 
         let request = StartRequest { operation: lab::operation("start"), target: Target::Slaves { ids: Vec::new() } };
-        let observed = apply(&observed, &planning::start(&inventory, &observed, &request).unwrap());
+        let observed = apply(&observed, &planning::start(&inventory, &observed, &request, &Default::default()).unwrap());
         let stop = |target| StopRequest {
             operation: lab::operation("stop"), target, allow_silent: false, allow_no_quorum: false,
         };
@@ -267,8 +267,8 @@ proptest! {
             target: DestroyTarget::Cluster { name: "c0".parse().unwrap(), with_slaves: true },
             with_roots: true,
         };
-        let observed = apply(&observed, &planning::destroy(&inventory, &observed, &request).unwrap());
-        prop_assert!(planning::destroy(&inventory, &observed, &request).unwrap().is_empty());
+        let observed = apply(&observed, &planning::destroy(&inventory, &observed, &request, false).unwrap());
+        prop_assert!(planning::destroy(&inventory, &observed, &request, false).unwrap().is_empty());
     }
 
     #[test]

@@ -122,7 +122,7 @@ fn restore_live(stage: &Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
         Vec::new(),
         Vec::new(),
     );
-    planning::restore_live_with_size_check(&stage.inventory, &stage.observed, &request, growth)
+    planning::restore_live(&stage.inventory, &stage.observed, &request, growth)
 }
 
 fn restore(mut stage: Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
@@ -135,7 +135,7 @@ fn restore(mut stage: Stage, growth: Growth) -> Result<Plan, PlanRefusals> {
         records("d"),
         Vec::new(),
     );
-    planning::restore_with_size_check(&stage.inventory, &stage.observed, &request, growth)
+    planning::restore(&stage.inventory, &stage.observed, &request, growth)
 }
 
 fn apply_config(stage: &Stage) -> (String, bool) {
@@ -243,7 +243,7 @@ fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() 
     let hosts = lab::bare_hosts(&stage.inventory);
     let launch = |keys| {
         let growth = growth("{app}", keys, MIB, 0);
-        planning::launch_with_size_check(&stage.inventory, &hosts, &request, growth, &Default::default())
+        planning::launch(&stage.inventory, &hosts, &request, growth, &Default::default())
     };
     let message = refused(launch(11));
     assert!(message.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{message}");

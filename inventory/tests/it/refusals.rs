@@ -203,7 +203,12 @@ fn start(
     observed: &ObservedState,
     target: Target,
 ) -> Result<planning::Plan, planning::PlanRefusals> {
-    planning::start(inventory, observed, &StartRequest { operation: operation("start"), target })
+    planning::start(
+        inventory,
+        observed,
+        &StartRequest { operation: operation("start"), target },
+        &Default::default(),
+    )
 }
 
 #[test]
@@ -331,7 +336,7 @@ fn a_daemon_without_its_supervisor_is_taken_over_by_start() {
     facts.nodes.get_mut(&node(0)).unwrap().run = RunState::Orphaned { pid: 7 };
     let request =
         planning::StartRequest { operation: operation("start cluster -n c0"), target: servers(&[]) };
-    let plan = planning::start(&inventory, &observed, &request).unwrap();
+    let plan = planning::start(&inventory, &observed, &request, &Default::default()).unwrap();
     let steps: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     assert_eq!(steps.len(), 3, "{steps:?}");
     assert!(plan.steps.iter().all(|step| step.node == Some(node(0))));
@@ -346,16 +351,16 @@ fn destroy_spares_used_and_foreign_nodes() {
         with_roots: false,
     };
     assert_eq!(
-        refused(planning::destroy(&inventory, &observed, &request(false))),
+        refused(planning::destroy(&inventory, &observed, &request(false), false)),
         "Refused: slave 0 of c0 is still installed"
     );
     let slave = NodeName::Slave("c0".parse().unwrap(), SlaveId(0));
     let without = dkc_inventory::edit::forget_deployed(&inventory, &[slave]).inventory;
-    assert!(planning::destroy(&without, &observed, &request(false)).is_ok());
+    assert!(planning::destroy(&without, &observed, &request(false), false).is_ok());
     let view = lab::facts_mut(&mut observed, "10.77.0.13").nodes.get_mut(&node(2)).unwrap();
     view.marker = Some(other_uuid());
     assert_eq!(
-        refused(planning::destroy(&inventory, &observed, &request(true))),
+        refused(planning::destroy(&inventory, &observed, &request(true), false)),
         "Refused: 10.77.0.13: /var/lib/dkc/c0-2 belongs to another node \
          (00000000-0000-0000-0000-000000000007)"
     );
@@ -370,9 +375,9 @@ fn destroy_names_a_way_past_lost_hosts() {
         with_roots: false,
     };
     lab::silence(&mut observed, "10.77.0.13");
-    let refusals = planning::destroy(&inventory, &observed, &request).unwrap_err();
+    let refusals = planning::destroy(&inventory, &observed, &request, false).unwrap_err();
     assert_eq!(refusals.instead, ["or without these hosts: destroy c0 --allow-silent"]);
-    let plan = planning::destroy_with(&inventory, &observed, &request, true).unwrap();
+    let plan = planning::destroy(&inventory, &observed, &request, true).unwrap();
     let forget = |target: &str| format!("if the host is lost for good: unregister {target} --forget");
     assert!(plan.confirm.is_some() && plan.impact.contains(&forget("cluster -n c0")), "{plan:?}");
     assert!(plan.nodes().contains(&node(1)) && !plan.nodes().contains(&node(2)));
@@ -380,7 +385,7 @@ fn destroy_names_a_way_past_lost_hosts() {
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.21"] {
         lab::silence(&mut observed, host);
     }
-    let refusals = planning::destroy_with(&inventory, &observed, &request, true).unwrap_err();
+    let refusals = planning::destroy(&inventory, &observed, &request, true).unwrap_err();
     assert_eq!(refusals.instead, ["slave --id 0", "cluster -n c0"].map(forget));
 }
 

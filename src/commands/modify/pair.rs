@@ -92,16 +92,13 @@ pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError>
             password.as_ref().map(NewPassword::hash),
             args.reset.contains(&Field::Password),
         ),
+        old_password: match (args.keep_old_password, args.reset.contains(&Field::OldPassword)) {
+            (true, _) => OldPassword::Keep,
+            (false, true) => OldPassword::Drop,
+            (false, false) => OldPassword::Unchanged,
+        },
+        emulate: field_change(args.emulate, args.reset.contains(&Field::Emulate)),
+        is_atomic: (args.atomic || args.reset.contains(&Field::Atomic)).then_some(args.atomic),
     };
-    let old = match (args.keep_old_password, args.reset.contains(&Field::OldPassword)) {
-        (true, _) => OldPassword::Keep,
-        (false, true) => OldPassword::Drop,
-        (false, false) => OldPassword::Unchanged,
-    };
-    let emulate = field_change(args.emulate, args.reset.contains(&Field::Emulate));
-    let is_atomic = (args.atomic || args.reset.contains(&Field::Atomic)).then_some(args.atomic);
-    let options = edit::PairOptions { emulate, is_atomic };
-    edit_pair(session, password, |inventory| {
-        edit::modify_pair_with_options(inventory, &request, old, &options)
-    })
+    edit_pair(session, password, |inventory| edit::modify_pair(inventory, &request))
 }

@@ -246,11 +246,11 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         staleness_max_ms: args.near.staleness_max_ms().given(),
         cache: args.near.cache().given(),
         password: password.as_ref().map(NewPassword::hash),
+        emulate: args.emulate,
+        is_atomic: args.atomic,
     };
-    let emulate = args.emulate.map_or(edit::Change::Keep, edit::Change::Set);
-    let options = edit::PairOptions { emulate, is_atomic: Some(args.atomic) };
     edit_pair(session, password, |inventory| {
-        let mut edited = edit::register_pair_with_options(inventory, &request, &options)?;
+        let mut edited = edit::register_pair(inventory, &request)?;
         if edited.is_changed {
             edited.lines.extend(note.clone());
             if request.protocol == Some(Protocol::Redis) {

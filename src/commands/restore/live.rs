@@ -93,7 +93,7 @@ pub(crate) async fn run(session: &mut Session, args: &Args, moves: Moves) -> Res
     let namespaces: Vec<Namespace> = request.counts.keys().cloned().collect();
     let plan_with_quotas = |inventory: &Inventory, observed: &ObservedState| {
         let quotas = reported_quotas(inventory, observed, cluster, &namespaces).unwrap_or_default();
-        planning::restore_live_with_size_check(inventory, observed, &request, growth.clone())
+        planning::restore_live(inventory, observed, &request, growth.clone())
             .map(|plan| (plan, quotas))
             .map_err(operation::refused("restore"))
     };

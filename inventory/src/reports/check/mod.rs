@@ -78,22 +78,12 @@ pub fn check(
     hosts: &BTreeSet<HostAddress>,
     program: &Program,
 ) -> Vec<Finding> {
-    check_selected_clusters(inventory, observed, hosts, program, &|_| true)
+    check_with_details(inventory, observed, &Details::default(), hosts, program, &|_| true)
 }
 
-/// Like [`check`], but leaves out the nodes of clusters that are not selected. The isolation check still sees
-/// them, because they may be able to read the files of a selected cluster.
-pub(crate) fn check_selected_clusters(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    hosts: &BTreeSet<HostAddress>,
-    program: &Program,
-    is_selected: &dyn Fn(&ClusterName) -> bool,
-) -> Vec<Finding> {
-    check_with_details(inventory, observed, &Details::default(), hosts, program, is_selected)
-}
-
-/// Like [`check_selected_clusters`], and also reports the problems that the `details` show.
+/// Like [`check`], with the problems that the `details` show. It leaves out the nodes of clusters that are
+/// not selected. The isolation check still sees them, because they may be able to read the files of a
+/// selected cluster.
 pub fn check_with_details(
     inventory: &Inventory,
     observed: &ObservedState,

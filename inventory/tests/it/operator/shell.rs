@@ -100,7 +100,7 @@ fn plan_copy(
         encrypt_to,
         Vec::new(),
     );
-    planning::restore_live_with_size_check(inventory, observed, &request, growth)
+    planning::restore_live(inventory, observed, &request, growth)
 }
 
 /// A plan, and the inventory that its steps use.
@@ -208,7 +208,9 @@ impl World {
         let (allow_no_quorum, allow_silent) =
             (command.has("--allow-no-quorum"), command.has("--allow-silent"));
         let plan = match command.verb() {
-            "start" => planning::start(inventory, observed, &StartRequest { operation, target }),
+            "start" => {
+                planning::start(inventory, observed, &StartRequest { operation, target }, &Default::default())
+            }
             "stop" => planning::stop(
                 inventory,
                 observed,
@@ -259,7 +261,7 @@ impl World {
                 let (base, program, authorities) =
                     (inventory.generation, program(command.release), authorities());
                 let request = LaunchRequest::new(operation, cluster, base, program, authorities);
-                planning::launch(inventory, observed, &request)
+                planning::launch(inventory, observed, &request, Default::default(), &Default::default())
             }
             "check" => {
                 let hosts = self.hosts.keys().cloned().collect();
@@ -289,6 +291,7 @@ impl World {
                     inventory,
                     observed,
                     &DestroyRequest { operation, target, with_roots: false },
+                    false,
                 )
             }
             "ring" => {

@@ -1,5 +1,5 @@
-//! Defines the commands and replies that are encoded in the form of another one. `codec.rs` converts them, and
-//! `operation/encoding.rs` does the same for actions.
+//! Defines the commands and replies that are encoded in the form of another one. `codec.rs` converts them,
+//! and `operation/encoding.rs` does the same for actions.
 //!
 //! | meaning | form |
 //! |---|---|
