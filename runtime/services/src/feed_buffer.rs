@@ -118,11 +118,6 @@ impl FeedBuffer {
         self.is_recording.store(true, Ordering::SeqCst);
     }
 
-    /// Returns whether a consumer has wanted copies within this time.
-    pub fn wanted_copies_within(&self, age: Duration) -> bool {
-        self.queue.lock().wanted_until.get("").is_some_and(|until| *until + age > Instant::now() + IDLE_MAX)
-    }
-
     /// Returns whether a consumer has recently wanted copies.
     pub fn wants_copies(&self) -> bool {
         self.queue.lock().wanted_until.contains_key("")

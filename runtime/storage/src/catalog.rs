@@ -22,7 +22,7 @@ use crate::incarnation::{PREFIX_BYTES, number_of};
 use crate::row_prefix::SharedRows;
 
 /// The base format, with one keyspace and an incarnation in front of every row. Format 1 had a keyspace for
-/// each group, and `format_migration.rs` converts it.
+/// each group, and `migrate.rs` converts it.
 pub const FORMAT_VERSION: u32 = Capability::Basic.state_format();
 /// The format while tablets share rows after a split. The engine's layout is the same as in format 2.
 pub(crate) const FORMAT_WITH_SHARED_ROWS: u32 = 3;

@@ -95,7 +95,6 @@ pub mod table;
 pub mod testing;
 pub mod transactions;
 mod tree;
-mod unstored_replies;
 mod view;
 mod watches;
 

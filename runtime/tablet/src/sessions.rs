@@ -32,8 +32,8 @@ use dkc_kv::{Record, Reply};
 
 use crate::batch::{decode_outcome, decode_outcome_after, encode_outcome};
 use crate::head::element_prefix;
+use crate::migrate::UnstoredReplies;
 use crate::rows::{FORMAT, KIND_ELEMENT, KIND_SESSION, check_format};
-use crate::unstored_replies::UnstoredReplies;
 use crate::{Changes, Item, Outcome, Rows, is_own};
 
 /// The maximum number of sessions in a tablet. Each slave process has one, of about 1 KiB when busy. Further

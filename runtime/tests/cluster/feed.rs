@@ -137,31 +137,7 @@ fn an_earlier_copy_of_a_running_server_is_a_gap_for_later_markers() {
 }
 
 #[test]
-fn every_server_records_the_copies_that_a_consumer_of_release_0_2_0_needs() {
-    let mut lab = Lab::bootstrapped(3, 1, |_| {});
-    lab.wait_for_leaders();
-    let report = ConsumerReport { name: "old".into(), kind: ConsumerKind::Backup, stored_ms: None };
-    let mark = |server: &Server| match ask(server, &FeedRequest::Mark(Some(report.clone())), None).0 {
-        FeedReply::Marker(marker, _) => marker.position,
-        other => panic!("{other:?}"),
-    };
-    let changes = |server: &Server, from| {
-        let request = ChangesRequest { from, to: mark(server), cursor: None, namespace: None };
-        ask(server, &FeedRequest::Changes(request), None).0
-    };
-    let (from, mut client) = (mark(&lab.servers[0]), Client::of(&lab));
-    for _ in 0..3 {
-        client.run(&format!("rpush {{t}}new {}", "v".repeat(30_000)));
-    }
-    assert!(matches!(changes(&lab.servers[0], from), FeedReply::Changes(..)));
-    let from = mark(&lab.servers[0]);
-    lab.servers[0].stop();
-    client.run("rename {t}new {t}top");
-    assert!(matches!(changes(&lab.servers[1], from), FeedReply::Changes(..)));
-}
-
-#[test]
-fn a_large_rename_is_a_swap_in_the_feed_and_a_gap_for_consumers_of_release_0_2_0() {
+fn a_large_rename_is_a_swap_in_the_feed_and_a_gap_for_a_consumer_that_needs_its_copy() {
     let lab = Lab::bootstrapped(1, 1, |parameters| parameters.feed_buffer_bytes = 1 << 20);
     lab.wait_for_leaders();
     let (server, mut client) = (&lab.servers[0], Client::of(&lab));
@@ -174,5 +150,7 @@ fn a_large_rename_is_a_swap_in_the_feed_and_a_gap_for_consumers_of_release_0_2_0
     let reply = ask(server, &FeedRequest::ChangesIn(ChangeForm::Compact, request.clone()), None).0;
     let FeedReply::Changes(entries, None) = reply else { panic!("{reply:?}") };
     assert!(entries[0].changes[0].is_swap(), "{entries:?}");
-    assert_eq!(ask(server, &FeedRequest::Changes(request), None).0, FeedReply::Gap);
+    let reply = ask(server, &FeedRequest::ChangesIn(ChangeForm::Full, request), None).0;
+    let FeedReply::Changes(entries, None) = reply else { panic!("{reply:?}") };
+    assert!(entries[0].changes[0].gap_cause(ChangeForm::Full).is_some(), "{entries:?}");
 }

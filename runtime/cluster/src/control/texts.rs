@@ -22,8 +22,6 @@ impl Cause {
         match text {
             _ if is_unknown_request(text) => Cause::UnknownRequest,
             _ if text.contains(SNAPSHOT_IN_USE) => Cause::SnapshotInUse,
-            // Servers before 0.4.0 say so only in the message.
-            _ if text.starts_with("the meta group has had no leader for ") => Cause::NoLeader,
             _ if text.contains(LEAVE_TEXT) => Cause::LeaveHeld,
             _ => Cause::Refused(Refusal::quoted_in(text)),
         }
@@ -67,7 +65,6 @@ mod tests {
         for (text, want) in [
             (&format!("invalid request: {unknown}")[..], Cause::UnknownRequest),
             ("another backup of this cluster runs, or has just ended", Cause::SnapshotInUse),
-            ("the meta group has had no leader for 5 s", Cause::NoLeader),
             ("ann@admin1 holds the lock for a stop of the servers c0-1", Cause::LeaveHeld),
             ("key a: OOM the namespace n has used its quota", Cause::Refused(Refusal::QuotaUsed)),
             ("key a: OOM the servers' disks are full", Cause::Refused(Refusal::DisksFull)),
@@ -78,5 +75,8 @@ mod tests {
             assert_eq!(ControlReply::refusal(text).cause(), Some(want), "{text}");
         }
         assert_eq!(ControlReply::Ok.cause(), None);
+        let error =
+            ControlReply::Error { message: "any".into(), is_outcome_unknown: false, is_unreachable: true };
+        assert_eq!(error.cause(), Some(Cause::NoLeader));
     }
 }

@@ -133,8 +133,8 @@ pub struct ChangesRequest {
 pub enum FeedRequest {
     /// Takes a marker. It also makes the servers record changes, from this marker on.
     Mark(Option<ConsumerReport>),
-    /// Returns a page of changes, or [`FeedReply::Gap`].
-    Changes(ChangesRequest),
+    /// The place of a removed variant, because postcard encodes a variant by its position.
+    Unused,
     /// Makes the servers forget the consumer with this name, so that they stop reporting its lag and
     /// stop recording changes for it.
     Forget(String),
@@ -154,7 +154,7 @@ pub enum FeedRequest {
     /// The partner passes such a request on, with the slave's identity. The slave has the same identity in
     /// both clusters, so that `tls revoke` can revoke it in both.
     Certify(NodeUuid, Bytes, Vec<Namespace>),
-    /// Like `Changes`, in this form.
+    /// Returns a page of changes in this form, or [`FeedReply::Gap`].
     ChangesIn(ChangeForm, ChangesRequest),
     /// Gives the servers the last check of the continuous backup with this name.
     ReportCheck(String, BackupCheck),

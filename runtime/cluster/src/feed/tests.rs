@@ -37,11 +37,7 @@ fn the_encoding_of_feed_requests_never_changes() {
     check(FeedRequest::Mark(Some(report)), "00 01 0173 01 0102");
     let (from, to) = (FeedPosition::default(), FeedPosition(vec![TABLET]));
     let request = ChangesRequest { from, to, cursor: Some(CURSOR), namespace: Some(namespace()) };
-    check(
-        FeedRequest::ChangesIn(ChangeForm::Compact, request.clone()),
-        "0a 02 00 0103010204 01030506 01016e",
-    );
-    check(FeedRequest::Changes(request), "01 00 0103010204 01030506 01016e");
+    check(FeedRequest::ChangesIn(ChangeForm::Compact, request), "0a 02 00 0103010204 01030506 01016e");
     let holes = vec![Hole { from_ms: 3, to_ms: 4, cause: HoleCause::MissingFiles }];
     let window = Some(RestoreWindow { from_ms: 2, to_ms: 5, holes, omitted_holes: 6 });
     let report = BackupCheck { checked_ms: 1, window, problem: Some("p".into()), lost_ms: Some(7) };

@@ -33,9 +33,8 @@ const KEY_SHOWN_BYTES: usize = 200;
 /// The way in which a consumer wants the changes of large keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeForm {
-    /// Like `Full`, with a gap in place of an [`Edit::Swap`]. A standby of 0.5.0 asks for it while its
-    /// own cluster cannot apply a swap.
-    Released,
+    /// The place of a removed variant, because postcard encodes a variant by its position.
+    Unused,
     /// A renamed key arrives as a copy, because the consumer may not have its value. If the server has no
     /// such copy, it sends the compact form.
     Full,

@@ -1,5 +1,5 @@
 //! Writes a value to a tablet with the action that adds elements to its type. The caller sends the actions.
-//! `RESTORE` applies them too, so a released type must keep its actions (R1).
+//! `RESTORE` applies them too, so each type must keep its actions (R1).
 
 use std::collections::BTreeMap;
 

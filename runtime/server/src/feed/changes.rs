@@ -154,7 +154,7 @@ impl Feed {
                 Ok(_) if history == History::Unknown && start.index <= feed.recovered_through() => {
                     FeedReply::Gap
                 }
-                Ok(page) => decode(start.tablet, form, page, namespace.as_ref()),
+                Ok(page) => decode(start.tablet, page, namespace.as_ref()),
                 // A running replica that is behind can still record the changes. A replica that has stopped
                 // or waits for its first Raft snapshot never will, so it reports a gap below.
                 Err(Missing::NotYet) if !group.machine.is_stopped() && feed.progress().1.term > 0 => {
@@ -173,16 +173,13 @@ impl Feed {
     }
 }
 
-fn decode(tablet: TabletId, form: ChangeForm, page: Page, namespace: Option<&Namespace>) -> FeedReply {
+fn decode(tablet: TabletId, page: Page, namespace: Option<&Namespace>) -> FeedReply {
     let mut entries: Vec<EntryChanges> = Vec::new();
     for (index, captured) in page.changes {
         let Ok(mut changes) = captured.decode_all() else { return FeedReply::Gap };
         changes.retain(|change| namespace.is_none_or(|only| only == change.namespace()));
         if changes.is_empty() {
             continue;
-        }
-        if form == ChangeForm::Released && changes.iter().any(|change| change.gap_cause(form).is_some()) {
-            return FeedReply::Gap;
         }
         match entries.last_mut().filter(|entry| entry.index == index) {
             Some(entry) => entry.changes.extend(changes),

@@ -24,8 +24,8 @@ const SILENCE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 const CONSUMERS_MAX: usize = 32;
 /// The progress of the backups is saved this often. A new or removed backup is saved at once.
 const SAVE_INTERVAL: Duration = Duration::from_secs(20);
-/// A backup's check is hidden once the backup has taken markers for this long without repeating it. That
-/// happens if a follower of release 0.2.0 has taken over.
+/// A backup's check is hidden once the backup has taken markers for this long without repeating it,
+/// because it may be outdated.
 const CHECK_VALID_MS: u64 = 60_000;
 /// The loss of a backup's files is reported for this long, even if its follower is restarted.
 const LOSS_SHOWN_MS: u64 = 7 * 24 * 3_600_000;

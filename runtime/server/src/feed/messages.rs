@@ -23,16 +23,16 @@ pub(crate) enum PeerRequest {
     /// and ends the pause that `Close` began.
     Open(u64),
     Forget(String),
-    /// Asks for one page of a tablet's changes, from the cursor up to and including this log index. If a
-    /// namespace is given, only its changes are returned.
-    Changes(ChangeCursor, u64, Option<Namespace>),
+    /// The place of a removed variant, because postcard encodes a variant by its position.
+    Unused,
     /// Describes, reads or drops the single-tablet snapshot that the server keeps under this number.
     Copy(u64, CopyRequest),
     /// Tells the server the id that the sender has given to a marker.
     RememberHistory(FeedHistoryId),
     /// Asks whether the server remembers this id. The reply is `Done` or `Gap`.
     FindHistory(FeedHistoryId),
-    /// Like `Changes`, in this form.
+    /// Asks for one page of a tablet's changes, from the cursor up to and including this log index. If a
+    /// namespace is given, only its changes are returned.
     ChangesIn(ChangeForm, ChangeCursor, u64, Option<Namespace>),
     /// Passes on the last check of the continuous backup with this name.
     ReportCheck(String, BackupCheck),
@@ -50,8 +50,8 @@ pub(crate) enum PeerRequest {
 impl PeerRequest {
     /// Returns whether the reply can be large.
     pub(crate) fn asks_for_page(&self) -> bool {
-        use PeerRequest::{Changes, ChangesIn, ConfirmedChanges, Copy, ReadNamespace};
-        matches!(self, Changes(..) | ChangesIn(..) | ConfirmedChanges(..) | Copy(..) | ReadNamespace(..))
+        use PeerRequest::{ChangesIn, ConfirmedChanges, Copy, ReadNamespace};
+        matches!(self, ChangesIn(..) | ConfirmedChanges(..) | Copy(..) | ReadNamespace(..))
     }
 }
 

@@ -25,7 +25,6 @@ use consumers::safe;
 use dkc_base::ids::NodeId;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
-use dkc_kv::change::ChangeForm;
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::Mode;
 use dkc_platform::clock::agreed::AgreedClock;
@@ -47,8 +46,6 @@ use crate::state::replicas::Replicas;
 const FORGET_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server waits for another one to take a backup's check. The follower soon repeats it.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// While a consumer reads [`ChangeForm::Released`], all servers are asked this often to record copies.
-const COPIES_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The reason why another server gave no usable reply.
 #[derive(Debug, thiserror::Error)]
@@ -87,13 +84,6 @@ impl Feed {
     pub async fn serve(&self, request: FeedRequest) -> FeedReply {
         match request {
             FeedRequest::Mark(consumer) => self.create_marker(consumer).await,
-            FeedRequest::Changes(request) => {
-                // This consumer needs copies, also from the server that it asks next.
-                if !self.buffer.wanted_copies_within(COPIES_RENEWAL_INTERVAL) {
-                    self.request_all(&PeerRequest::Prepare(None), FORGET_TIMEOUT).await;
-                }
-                self.changes(History::Unknown, ChangeForm::Released, request).await
-            }
             FeedRequest::ChangesIn(form, request) => self.changes(History::Unknown, form, request).await,
             FeedRequest::Forget(name) => {
                 self.request_all(&PeerRequest::Forget(name), FORGET_TIMEOUT).await;
@@ -190,11 +180,7 @@ impl Feed {
                 self.consumers.record_check(&name, check, self.now_ms());
                 FeedReply::Done
             }
-            PeerRequest::Changes(start, last, namespace) => {
-                return self
-                    .local_changes(History::Unknown, ChangeForm::Released, start, last, namespace)
-                    .await;
-            }
+            PeerRequest::Unused => FeedReply::Refused("this request is not served".into()),
             PeerRequest::ChangesIn(form, start, last, namespace) => {
                 return self.local_changes(History::Unknown, form, start, last, namespace).await;
             }

@@ -107,7 +107,6 @@ fn is_allowed(request: &ControlRequest) -> bool {
 fn is_allowed_in_feed(request: &FeedRequest) -> bool {
     match request {
         FeedRequest::Mark(None)
-        | FeedRequest::Changes(_)
         | FeedRequest::ChangesIn(..)
         | FeedRequest::SnapshotPosition(_)
         | FeedRequest::OpenCopy(_)

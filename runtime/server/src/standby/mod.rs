@@ -205,8 +205,7 @@ impl Standby {
                 .certify(&pairing, slave, &signing, &namespaces)
                 .map_or_else(FeedReply::Refused, FeedReply::Certificate),
             FeedRequest::Mark(_) if is_partner => self.context.feed.serve(request).await,
-            FeedRequest::Changes(_)
-            | FeedRequest::ChangesIn(..)
+            FeedRequest::ChangesIn(..)
             | FeedRequest::OpenCopy(_)
             | FeedRequest::Copy(..)
             | FeedRequest::Order(_, Order::Pause(_) | Order::Fence(_))
@@ -214,6 +213,11 @@ impl Standby {
             {
                 self.serve(request).await
             }
+            // A standby of 0.5.0 sends this while it holds older formats.
+            FeedRequest::Unused if is_partner => FeedReply::Refused(format!(
+                "{} holds disk formats that are too old to follow this release; run `upgrade {0} --finish`",
+                pairing.name
+            )),
             _ => FeedReply::Refused(format!(
                 "{} does not accept this request from this peer; its partner is {}",
                 self.context.name, pairing.name

@@ -143,7 +143,7 @@ mod tests {
         let (server, state) = (Promotions::default(), state_with(Terms::starting_at(0, false).order(7)));
         let open = server.open(&standby(), &state, DEADLINE_MS - 1).unwrap();
         let later = open.found_at + 2 * SILENCE_MAX;
-        assert!(server.may_start(&open), "a shell of release 0.2.0 sends no heartbeats");
+        assert!(server.may_start(&open), "its terms need no heartbeats");
         assert_eq!(server.abort_reason(&open, later, DEADLINE_MS - 1), None);
         assert_eq!(server.abort_reason(&open, later, DEADLINE_MS), Some(AbortReason::Overdue));
     }

@@ -1,7 +1,7 @@
 //! Reads the change feed, as its consumers do.
 
 use dkc_cluster::feed::{ChangesRequest, FeedPosition, FeedReply, FeedRequest};
-use dkc_kv::change::Change;
+use dkc_kv::change::{Change, ChangeForm};
 
 use crate::cluster::Cluster;
 use crate::record::Record;
@@ -27,11 +27,16 @@ pub async fn changes(
     let mut request = ChangesRequest { from: from.clone(), to: to.clone(), cursor: None, namespace: None };
     let mut all = Vec::new();
     loop {
-        let (entries, next) = match ask(cluster, FeedRequest::Changes(request.clone())).await? {
-            FeedReply::Changes(entries, next) => (entries, next),
-            FeedReply::Gap => return Some(None),
-            _ => return None,
-        };
+        let (entries, next) =
+            match ask(cluster, FeedRequest::ChangesIn(ChangeForm::Full, request.clone())).await? {
+                FeedReply::Changes(entries, next) => (entries, next),
+                FeedReply::Gap => return Some(None),
+                _ => return None,
+            };
+        let mut changes = entries.iter().flat_map(|entry| &entry.changes);
+        if changes.any(|change| change.gap_cause(ChangeForm::Full).is_some()) {
+            return Some(None);
+        }
         if !entries.is_sorted_by_key(|entry| (entry.tablet, entry.index)) {
             record.violate("C1: changes arrive in another order than they were made".into());
         }

@@ -24,7 +24,7 @@ pub(crate) const KEYSPACES_DIRECTORY: &str = "keyspaces";
 pub(crate) const ROWS_KEYSPACE: &str = "rows";
 const CATALOG_FILE: &str = "catalog";
 const CATALOG_MODE: u32 = 0o600;
-/// The threshold of the keyspace's stored strategy. Releases up to 0.3.0 use it after a rollback.
+/// The threshold of the keyspace's stored strategy. Only the conversion in `migrate.rs` uses it.
 const INGESTED_TABLES: u8 = 8;
 /// The engine keeps table and blob files open up to this fraction (1/n) of the process's file limit, within
 /// the bounds of `OPEN_FILES`. It opens any other file for each read.

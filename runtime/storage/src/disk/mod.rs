@@ -15,8 +15,8 @@
 mod compaction;
 pub(super) mod database;
 mod entries;
-mod format_migration;
 mod levels;
+mod migrate;
 mod pinned;
 pub(super) mod repair;
 mod tree;
@@ -76,8 +76,7 @@ pub(crate) fn prepare(
 ) -> Result<String, StorageError> {
     fs::create_dir_all(directory).map_err(StorageError::io("make", directory))?;
     if let Some(text) = read_catalog(directory)? {
-        let mut catalog =
-            CatalogFile::parse(&format_migration::take_over(directory, text, options)?, directory)?;
+        let mut catalog = CatalogFile::parse(&migrate::take_over(directory, text, options)?, directory)?;
         repair::check(directory, &mut catalog, may_lose)?;
         return Ok(catalog.render());
     }
@@ -107,7 +106,7 @@ fn open_fjall(
 ) -> Result<Fjall, StorageError> {
     let database = open_database(directory, options, Some(CompactionRules { incarnations }))?;
     // A crash during the conversion from format 1 may have left old keyspaces.
-    format_migration::remove_keyspaces(&database, |name| name != ROWS_KEYSPACE)?;
+    migrate::remove_keyspaces(&database, |name| name != ROWS_KEYSPACE)?;
     let rows = rows_keyspace(&database)?;
     // Neither the engine nor the log syncs the names of the directories that it creates.
     for created in [rows.path(), &directory.join(ENGINE_DIRECTORY), directory] {

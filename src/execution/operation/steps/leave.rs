@@ -142,11 +142,9 @@ mod tests {
 
     #[test]
     fn a_server_that_finds_no_meta_leader_does_not_deny_the_leave() {
-        let released =
-            "the meta group has had no leader for 10 s, so nothing was changed; are most of its voters up?";
         let flagged =
             ControlReply::Error { message: "no".into(), is_outcome_unknown: false, is_unreachable: true };
-        for reply in [ControlReply::refusal(released), flagged, ControlReply::unknown("late")] {
+        for reply in [flagged, ControlReply::unknown("late")] {
             assert_eq!(LeaveAnswer::decided_in(reply), None);
         }
         let decided = [ControlReply::Ok, ControlReply::refusal("held")].map(LeaveAnswer::decided_in);

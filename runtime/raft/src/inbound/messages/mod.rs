@@ -79,8 +79,8 @@ pub async fn answer(
 /// were under way. A cluster whose disks are all full can therefore be read after an election too.
 async fn handle_append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
-    // A deposed leader of release 0.2.0 or earlier can send a later term's commit, and this node would apply
-    // entries that were overwritten. Such a commit is ignored.
+    // A leader vouches only for commits up to its own term. With a later term's commit from a deposed
+    // leader, this node would apply entries that were overwritten.
     let term = request.vote.leader_id.term;
     request.leader_commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     if term >= group.progress().term {

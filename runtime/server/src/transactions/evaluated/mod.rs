@@ -229,7 +229,7 @@ impl Evaluated<'_> {
             return Answer::Reply(RESTART);
         }
         // Another copy of a write could still change data. X1 holds by the rules for scripts in one slot
-        // (`evaluation/unlogged.rs` in `dkc-tablet`). Slaves of 0.3.0 do not follow them for `SORT`.
+        // (`evaluation/unlogged.rs` in `dkc-tablet`). They do not cover the other commands in one slot.
         let reply = Reply::Value(reply);
         let needs_entry = !self.is_read()
             && (transaction.ticket.is_retry

@@ -41,8 +41,8 @@ pub struct Capture {
     /// The large keys that must be read whole because they are new, each with its size.
     full_copies: Vec<(Key, u64)>,
     shortcuts: Shortcuts,
-    /// Whether the changes may be numbered otherwise than in release 0.2.0, so that no page must end among
-    /// them.
+    /// Whether no page may end among the changes. A consumer may continue at a replica of 0.5.0, which has
+    /// the same rule.
     is_indivisible: bool,
     skips_copies: bool,
 }
@@ -127,7 +127,7 @@ impl Tablet {
             };
             let key = key_of(row)?;
             let edits = self.edits(&before, changes, row, before.get(row)?, &decode_record(value)?, &head)?;
-            // Release 0.2.0 divides the fields of such a hash among several edits in another order.
+            // The order in which the fields of such a hash are divided among edits is not fixed.
             capture.is_indivisible |= has_order(&head)
                 && edits.as_ref().map_or(head.bytes > EDIT_BYTES as u64 / 2, |edits| edits.len() > 1);
             match edits {

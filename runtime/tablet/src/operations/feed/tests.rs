@@ -279,7 +279,7 @@ impl Followed {
     fn run(&mut self, lines: &str) -> Vec<Change> {
         let captured = self.primary.record(1, lines.split('|').map(write).collect(), u64::MAX).1;
         let (changes, full) = (decode(&captured, ChangeForm::Compact), decode(&captured, ChangeForm::Full));
-        assert!(full.iter().all(|change| change.gap_cause(ChangeForm::Released).is_none()));
+        assert!(full.iter().all(|change| change.gap_cause(ChangeForm::Full).is_none()));
         self.standby.replay(changes.clone());
         self.model.apply(full);
         let (wanted, start) = (self.primary.keys(), &lines[..lines.len().min(80)]);

@@ -6,7 +6,10 @@
 //! *Invariant (R1):* a rule never changes. Replaying an entry by other rules could lose an acknowledged
 //! write, for example because a logged `cas` would then fail.
 
+mod unstored_replies;
+
 use dkc_kv::Capability;
+pub(crate) use unstored_replies::UnstoredReplies;
 
 use crate::Tablet;
 

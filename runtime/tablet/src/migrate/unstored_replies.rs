@@ -1,8 +1,8 @@
 //! Keeps large replies in memory while the tablet's state format has no rows for them.
 //!
 //! Every replica computes the reply to a write, so the next leader can give it to a retry. A popped job thus
-//! survives a failover while the operator holds the formats, and before the tablet has started format 12. A
-//! replica lacks the replies from before its last start, snapshot or split.
+//! survives a failover from a leader of 0.5.0 whose tablet has not started format 12. A replica lacks the
+//! replies from before its last start, snapshot or split.
 //!
 //! *Invariant (R1):* these replies can differ between replicas, so they affect no row and no budget.
 
