@@ -5,6 +5,7 @@ mod zone;
 use std::time::Duration;
 
 use dkc_base::text::join;
+use dkc_base::units::{UnitError, parse_unambiguous_time};
 use dkc_inventory::calendar::{self, RFC3339_MAX_MS};
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime::BrokenDownTime;
@@ -62,6 +63,11 @@ fn parse_as(text: &str, patterns: &[&str]) -> Option<BrokenDownTime> {
 
 /// `unknown_zone` is the value of `TZ` if it names no time zone. The zone of `now` is then only a guess.
 fn parse_at(text: &str, now: &ZonedDateTime, unknown_zone: Option<&str>) -> Result<Moment, String> {
+    // In lower case, `1M` would silently mean a minute.
+    let span = text.trim().trim_start_matches('-').trim_end_matches("ago");
+    if let Err(error @ UnitError::AmbiguousMonth) = parse_unambiguous_time(span, Duration::from_secs(1)) {
+        return Err(error.to_string());
+    }
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
     if matches!(text.as_str(), "latest" | "now") {
         return Ok(Moment::Latest);
@@ -85,7 +91,7 @@ fn parse_at(text: &str, now: &ZonedDateTime, unknown_zone: Option<&str>) -> Resu
 fn read_duration(text: &str) -> Option<Duration> {
     let article = text.strip_prefix("an ").or_else(|| text.strip_prefix("a "));
     let text = article.map_or(text.into(), |unit| format!("1{unit}")).replace(" and ", " ").replace(',', " ");
-    let parsed = dkc_base::units::parse_unambiguous_time(&text, Duration::from_secs(1));
+    let parsed = parse_unambiguous_time(&text, Duration::from_secs(1));
     parsed.ok().filter(|_| text.contains(char::is_alphabetic))
 }
 
@@ -311,6 +317,9 @@ mod tests {
             ["", "ago", "14h30", "1430", "12/11/10", "25:00", "2026-02-30", "14:30 XYT", "14:30+", "ém"]
         {
             assert_eq!(parse_to_text(unclear), Err(FORMS.into()), "{unclear}");
+        }
+        for ambiguous in ["1M", "-1M", "1 M ago"] {
+            assert_eq!(parse_to_text(ambiguous), Err(UnitError::AmbiguousMonth.to_string()), "{ambiguous}");
         }
         assert_eq!(parse_to_text("100 years ago"), Err("that is before 1970".into()));
     }
