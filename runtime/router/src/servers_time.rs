@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::GroupId;
-use dkc_cluster::wire::{AGREED_TIME, Kind};
+use dkc_cluster::wire::{Kind, PeerMessage};
 use dkc_platform::clock::of_servers;
 use dkc_platform::worker;
 use tokio::time::Instant;
@@ -25,7 +25,9 @@ impl Router {
             // The same server is asked for as long as it answers, so that the time does not alternate.
             if let Some(client) = clients.get(failures % clients.len().max(1)) {
                 let sent = Instant::now();
-                let answer = client.request(Kind::PeerControl, GroupId::META, AGREED_TIME, ASK_TIMEOUT).await;
+                let answer = client
+                    .request(Kind::PeerControl, GroupId::META, PeerMessage::AgreedTime.tag(), ASK_TIMEOUT)
+                    .await;
                 match answer.ok().and_then(|frame| <[u8; 8]>::try_from(&frame.body[..]).ok()) {
                     Some(time) => {
                         of_servers::note(u64::from_be_bytes(time), sent.elapsed());

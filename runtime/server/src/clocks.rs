@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_cluster::config::layout;
+use dkc_cluster::wire::PeerMessage;
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::durable_file::{self, PUBLIC_MODE};
@@ -18,10 +19,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
-
-/// The body of a `PeerControl` request for the time. The reply repeats these bytes and appends the Unix time
-/// in milliseconds (u64).
-const TIME: &[u8] = b"\x01time";
 
 /// The interval at which the loop looks for servers whose reading is missing or older than `ASK_INTERVAL`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -88,17 +85,18 @@ impl Clocks {
     /// Asks a server for its time and records the reading. A delayed reply makes that server's clock appear
     /// behind, never ahead.
     pub(crate) async fn query_time(&self, node: NodeId, timeout: Duration) {
-        let pending = self.transport.ask_control(node, TIME.into(), timeout);
+        let pending = self.transport.ask_control(node, PeerMessage::Time.with(&[]), timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, pending).await else { return };
-        let reported =
-            answer.strip_prefix(TIME).and_then(|reported| reported.try_into().ok()).map(u64::from_be_bytes);
+        let reported = answer
+            .strip_prefix(PeerMessage::Time.tag())
+            .and_then(|reported| reported.try_into().ok())
+            .map(u64::from_be_bytes);
         self.agreed.hear(node, reported);
         self.last_contact.lock().insert(node, Instant::now());
     }
 
-    /// Answers a request for the time with this host's steady time, not the agreed time. Returns `None` for
-    /// other messages.
-    pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
-        (body == TIME).then(|| [TIME, &self.agreed.steady_now_ms().to_be_bytes()].concat().into())
+    /// Answers a request for the time with this host's steady time, not the agreed time.
+    pub(crate) fn answer(&self) -> Bytes {
+        PeerMessage::Time.with(&self.agreed.steady_now_ms().to_be_bytes())
     }
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::{NodeId, NodeUuid};
 use dkc_cluster::lineage::LogEnd;
+use dkc_cluster::wire::PeerMessage;
 use dkc_raft::Transport;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -22,13 +23,9 @@ use tokio::sync::{Notify, watch};
 use crate::disk::Disk;
 use crate::state::local_node::LocalNode;
 
-/// The `PeerControl` request to send `IDENTIFY` to the sender's registered address, and to pass on the reply.
-const CALL_BACK: &[u8] = b"\x01call-back";
-/// The `PeerControl` request for the receiver's process id.
-const IDENTIFY: &[u8] = b"\x01identify";
-/// The prefix of the reply to both requests, followed by a random id of the process.
+/// The prefix of the reply to `CallBack` and `Identify`, followed by a random id of the process.
 const PROCESS_PREFIX: &[u8] = b"\x01process";
-/// The reply to `CALL_BACK` if nothing has answered at the address.
+/// The reply to [`PeerMessage::CallBack`] if nothing has answered at the address.
 const UNREACHED: &[u8] = b"\x01unreached";
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,7 +39,7 @@ pub(crate) struct CloneCheck {
     local: Arc<LocalNode>,
     disk: Arc<Disk>,
     transport: Arc<Transport>,
-    /// This process's reply to `IDENTIFY`.
+    /// This process's reply to [`PeerMessage::Identify`].
     process: Bytes,
     /// The end of the log when this process started.
     first_end: LogEnd,
@@ -103,7 +100,7 @@ impl CloneCheck {
     async fn ask_peers(&self) {
         let mut replies = FuturesUnordered::new();
         for node in self.transport.peer_set().near() {
-            replies.push(self.ask(node, CALL_BACK, CALL_BACK_TIMEOUT));
+            replies.push(self.ask(node, PeerMessage::CallBack, CALL_BACK_TIMEOUT));
         }
         while let Some(reply) = replies.next().await {
             match reply {
@@ -125,28 +122,29 @@ impl CloneCheck {
         ))
     }
 
-    async fn ask(&self, node: NodeId, request: &'static [u8], timeout: Duration) -> Option<Bytes> {
+    async fn ask(&self, node: NodeId, request: PeerMessage, timeout: Duration) -> Option<Bytes> {
         let asking = async {
             // The server may have just started, so skip the link's backoff.
             self.transport.link(node)?.client_now().await.ok()?;
-            self.transport.ask_control(node, Bytes::from_static(request), timeout).await.ok()
+            self.transport.ask_control(node, request.with(&[]), timeout).await.ok()
         };
         tokio::time::timeout(timeout, asking).await.ok()?
     }
 
-    /// Answers another server's check. Returns `None` for other messages.
-    pub(crate) async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
-        match body {
-            IDENTIFY => Some(self.process.clone()),
-            CALL_BACK => Some(self.call_back(from).await.unwrap_or(Bytes::from_static(UNREACHED))),
-            _ => None,
-        }
+    /// Answers [`PeerMessage::Identify`].
+    pub(crate) fn identify(&self) -> Bytes {
+        self.process.clone()
+    }
+
+    /// Answers [`PeerMessage::CallBack`].
+    pub(crate) async fn answer(&self, from: NodeUuid) -> Bytes {
+        self.call_back(from).await.unwrap_or(Bytes::from_static(UNREACHED))
     }
 
     async fn call_back(&self, from: NodeUuid) -> Option<Bytes> {
         let is_sender =
             |node: &NodeId| self.transport.target(*node).is_some_and(|target| target.node == Some(from));
         let node = self.transport.others().into_iter().find(is_sender)?;
-        self.ask(node, IDENTIFY, IDENTIFY_TIMEOUT).await
+        self.ask(node, PeerMessage::Identify, IDENTIFY_TIMEOUT).await
     }
 }

@@ -8,18 +8,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX, RollCallAnswer};
+use dkc_cluster::wire::PeerMessage;
 use dkc_node::directory_lock::read_pid;
 use dkc_platform::concurrent::join_all;
 use dkc_raft::Transport;
 use sha2::{Digest, Sha256};
 
-/// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON. A server that replies with
-/// anything else is left out of the result.
-pub(crate) const ROLL_CALL: &[u8] = b"\x01roll-call";
 /// The timeout for one server's reply. A slower server is left out of the result, and the shell then contacts
 /// it directly.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,7 +29,7 @@ pub(crate) async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlRepl
     }
     let query = async |node: &NodeId| {
         transport.link(*node).filter(|link| link.state().is_connected)?;
-        let body = Bytes::from_static(ROLL_CALL);
+        let body = PeerMessage::RollCall.with(&[]);
         let answer = transport.ask_control(*node, body, ANSWER_TIMEOUT).await.ok()?;
         RollCallAnswer::from_json(str::from_utf8(&answer).ok()?).ok()?
     };

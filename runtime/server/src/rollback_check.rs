@@ -19,6 +19,7 @@ use dkc_base::ids::{NodeId, NodeUuid};
 use dkc_base::mutant::Mutant;
 use dkc_base::ordering::Gather;
 use dkc_cluster::lineage::{LineageReport, LogEnd, RunMark};
+use dkc_cluster::wire::PeerMessage;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use dkc_platform::worker;
@@ -53,8 +54,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// they have changed.
 const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 500 } else { 5_000 });
 
-/// The prefix of the `PeerControl` request, followed by a `LineageReport`.
-const REQUEST_PREFIX: &[u8] = b"\x01runs";
 /// The prefix of the reply, followed by the `RunMark` that the replying server has recorded for the asking
 /// one, if any.
 const REPLY_PREFIX: &[u8] = b"\x01remembered";
@@ -192,7 +191,7 @@ impl RollbackCheck {
         let is_withheld = self.clone_check.withholds_run();
         let report =
             if is_withheld { LineageReport { runs: Vec::new(), end } } else { self.disk.lineage().tell(end) };
-        let body: Bytes = [REQUEST_PREFIX, &report.encode()].concat().into();
+        let body: Bytes = PeerMessage::Runs.with(&report.encode());
         let pending = self.transport.ask_control(node, body, timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, pending).await else { return false };
         if !is_withheld {
@@ -224,19 +223,20 @@ impl RollbackCheck {
     }
 
     /// Records another server's report of its runs and log end. The reply is the record that was stored for
-    /// that server before, so that it can detect its own rollback. Returns `None` for other messages.
-    pub(crate) async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
-        let Some(body) = body.strip_prefix(REQUEST_PREFIX) else {
-            return self.clone_check.answer(from, body).await;
-        };
-        let remembered = match LineageReport::decode(body) {
+    /// that server before, so that it can detect its own rollback.
+    pub(crate) async fn answer(&self, from: NodeUuid, report: &[u8]) -> Bytes {
+        let remembered = match LineageReport::decode(report) {
             Ok(report) => self.disk.lineage().hear(from, &report).await,
             Err(error) => {
                 tracing::warn!(%from, %error, "the runs of a server are invalid");
                 None
             }
         };
-        Some([REPLY_PREFIX, &RunMark::encode_answer(remembered)].concat().into())
+        [REPLY_PREFIX, &RunMark::encode_answer(remembered)].concat().into()
+    }
+
+    pub(crate) fn clone_check(&self) -> &CloneCheck {
+        &self.clone_check
     }
 
     /// Removes the records of servers that are not in the ring map from the lineage. This is safe, because a

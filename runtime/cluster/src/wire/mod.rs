@@ -19,6 +19,7 @@ use crate::token::{Secret, TokenId};
 mod body;
 mod frame;
 pub mod gets;
+mod peer_message;
 pub mod sources;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub use body::{
     encode_ring_difference, encode_ring_watch,
 };
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
+pub use peer_message::PeerMessage;
 
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
 /// It is the version of the newest [`Capability`] or of the newest message, whichever is higher.
@@ -51,9 +53,6 @@ pub const WIRE_VERSION_SURVEYS: u8 = 22;
 pub const WIRE_VERSION_LINK_STATE: u8 = 22;
 /// The first version with `NamespaceAct::Scan`.
 pub const WIRE_VERSION_SCANS: u8 = 22;
-/// The body of the `PeerControl` request with which a slave asks for the servers' time. The `PeerAnswer` has
-/// the Unix time in milliseconds as a u64, or is empty while the server has not compared clocks.
-pub const AGREED_TIME: &[u8] = b"\x01agreed-time";
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
 /// The largest number of reads in one `Reads`. Each value is at most `REPLY_BOUNDED_MAX_BYTES`, so the answer

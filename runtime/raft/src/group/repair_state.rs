@@ -10,16 +10,13 @@ use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::control::Comparison;
 use dkc_cluster::ring::SlotId;
+use dkc_cluster::wire::PeerMessage;
 use dkc_storage::TabletSnapshot;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::machine::Applier;
-
-/// The prefix that marks the body of a `PeerControl` frame as a [`ReplicaMessage`]. The sender treats a reply
-/// that it cannot parse as no answer.
-const PREFIX: &[u8] = b"\x01replica";
 
 /// The in-memory state that one replica keeps for repairs.
 pub(crate) struct RepairState {
@@ -103,13 +100,13 @@ impl ReplicaMessage {
     }
 
     pub fn encode(&self) -> Bytes {
-        [PREFIX, &json(self)].concat().into()
+        PeerMessage::Replica.with(&json(self))
     }
 
     /// Decodes the body of a `PeerControl` frame. Returns `None` if it is another kind of message or is
     /// invalid.
     pub fn decode(body: &[u8]) -> Option<ReplicaMessage> {
-        serde_json::from_slice(body.strip_prefix(PREFIX)?).ok()
+        serde_json::from_slice(body.strip_prefix(PeerMessage::Replica.tag())?).ok()
     }
 }
 

@@ -34,6 +34,7 @@ use dkc_base::ordering::Order;
 use dkc_cluster::control::{SNAPSHOT_IN_USE, SnapshotPart};
 use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
+use dkc_cluster::wire::PeerMessage;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::{Retry, backoff};
 use dkc_platform::worker;
@@ -47,9 +48,6 @@ use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 use crate::state::replicas::Replicas;
 
-/// The prefix of the `PeerControl` request and of its reply. In the request, a step byte and the snapshot id
-/// follow.
-const SNAPSHOT: &[u8] = b"\x01cut";
 /// How long the coordinating server waits for another server's reply in one round.
 const ROUND_WAIT: Duration = Duration::from_secs(4);
 /// The limit on attempts, including the first, to take one consistent snapshot. After that the request fails.
@@ -425,14 +423,14 @@ enum SnapshotFailure {
 }
 
 fn encode(step: Step, id: u64) -> Bytes {
-    let mut body = BytesMut::from(SNAPSHOT);
+    let mut body = BytesMut::from(PeerMessage::Cut.tag());
     body.put_u8(step as u8);
     body.put_u64(id);
     body.freeze()
 }
 
 fn decode(body: &[u8]) -> Option<(Step, u64)> {
-    let (step, id) = body.strip_prefix(SNAPSHOT)?.split_first()?;
+    let (step, id) = body.strip_prefix(PeerMessage::Cut.tag())?.split_first()?;
     let step = [Step::Take, Step::Confirm, Step::Drop, Step::Keep, Step::Drain]
         .into_iter()
         .find(|known| *known as u8 == *step)?;
@@ -442,7 +440,7 @@ fn decode(body: &[u8]) -> Option<(Step, u64)> {
 /// Encodes a reply. Tag 0 is followed by six bytes for each tablet and its slots. Tag 1 means that another
 /// snapshot is in use. Tag 2 is followed by an error message.
 fn encode_answer(answer: &Result<Vec<SnapshotRange>, SnapshotFailure>) -> Bytes {
-    let mut body = BytesMut::from(SNAPSHOT);
+    let mut body = BytesMut::from(PeerMessage::Cut.tag());
     match answer {
         Ok(tablets) => {
             body.put_u8(0);
@@ -463,7 +461,7 @@ fn encode_answer(answer: &Result<Vec<SnapshotRange>, SnapshotFailure>) -> Bytes 
 
 /// Decodes a reply. Returns `None` if it is invalid.
 fn decode_answer(body: &[u8]) -> Option<Result<Vec<SnapshotRange>, SnapshotFailure>> {
-    let (tag, rest) = body.strip_prefix(SNAPSHOT)?.split_first()?;
+    let (tag, rest) = body.strip_prefix(PeerMessage::Cut.tag())?.split_first()?;
     match tag {
         0 if rest.len() % 6 == 0 => {
             let number = |bytes: &[u8], at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);

@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::ring::{RingMap, SlotId, slot_of};
+use dkc_cluster::wire::PeerMessage;
 use dkc_kv::codec::{decode_command, decode_reply, encode_command, encode_reply};
 use dkc_kv::{Command, Key, Read, Reply};
 use dkc_platform::{blocking, random};
@@ -24,9 +25,6 @@ use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
 
-/// The prefix of the `PeerControl` request, followed by a step, a snapshot id and the step's arguments. A
-/// successful reply has the same prefix.
-const SNAPSHOT: &[u8] = b"\x01key-snapshot";
 /// The step that takes a snapshot. Its arguments are a tablet and a slot that the tablet must contain.
 const TAKE: u8 = 1;
 /// The step that reads from a snapshot. Its argument is an encoded read command.
@@ -121,7 +119,8 @@ impl Snapshots {
     }
 
     async fn send_step(&self, id: SnapshotId, step: u8, arguments: &[u8]) -> Option<Bytes> {
-        let body: Bytes = [SNAPSHOT, &[step], &id.number.to_be_bytes(), arguments].concat().into();
+        let body: Bytes =
+            [PeerMessage::KeySnapshot.tag(), &[step], &id.number.to_be_bytes(), arguments].concat().into();
         let answer = if id.node == self.replicas.node() {
             self.answer(&body).await?
         } else {
@@ -130,17 +129,19 @@ impl Snapshots {
                 _ => self.transport.ask_control(id.node, body, SHORT_STEP_TIMEOUT).await.ok()?,
             }
         };
-        answer.starts_with(SNAPSHOT).then(|| answer.slice(SNAPSHOT.len()..))
+        answer
+            .starts_with(PeerMessage::KeySnapshot.tag())
+            .then(|| answer.slice(PeerMessage::KeySnapshot.tag().len()..))
     }
 
     /// Answers a request to take, read or release a single-tablet snapshot. Returns `None` for other
     /// messages, and an empty answer if the step failed.
     pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
-        let (step, rest) = body.strip_prefix(SNAPSHOT)?.split_first()?;
+        let (step, rest) = body.strip_prefix(PeerMessage::KeySnapshot.tag())?.split_first()?;
         let (number, arguments) = rest.split_first_chunk()?;
         let number = u64::from_be_bytes(*number);
         let mut answer = BytesMut::new();
-        answer.put_slice(SNAPSHOT);
+        answer.put_slice(PeerMessage::KeySnapshot.tag());
         let done = match *step {
             TAKE => self.take_local(number, arguments).await,
             READ => self.read_local(number, arguments).map(|reply| encode_reply(&reply, &mut answer)),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, MetaCommand, MetaState, OperationId};
+use dkc_cluster::wire::PeerMessage;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
 use dkc_raft::Transport;
@@ -21,8 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(HOLDER_SPEAKS_MS);
 const SILENCE_MAX: Duration = Duration::from_millis(HOLDER_SILENT_MS);
 /// The timeout of a question or a proposal.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The `PeerControl` request that asks whether the receiver also finds the leave abandoned.
-const QUESTION: &[u8] = b"\x01is-leave-abandoned";
 const YES: &[u8] = b"\x01yes";
 const NO: &[u8] = b"\x01no";
 
@@ -54,7 +53,7 @@ impl LeaveWatcher {
 
     /// Returns whether another server replies with anything but `YES`. An unreachable server does not object.
     async fn has_objection(&self) -> bool {
-        let ask = |node| self.transport.ask_control(node, Bytes::from_static(QUESTION), TIMEOUT);
+        let ask = |node| self.transport.ask_control(node, PeerMessage::IsLeaveAbandoned.with(&[]), TIMEOUT);
         join_all(self.transport.others().into_iter().map(ask))
             .await
             .into_iter()
@@ -62,9 +61,9 @@ impl LeaveWatcher {
             .any(|reply| reply != YES)
     }
 
-    /// Answers the leader's question. Returns `None` for other messages.
-    pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
-        (body == QUESTION).then(|| Bytes::from_static(if self.abandoned().is_some() { YES } else { NO }))
+    /// Answers the leader's question.
+    pub(crate) fn answer(&self) -> Bytes {
+        Bytes::from_static(if self.abandoned().is_some() { YES } else { NO })
     }
 }
 

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use dkc_base::ids::{NodeId, NodeUuid};
 use dkc_base::text::join;
 use dkc_cluster::meta::{InitialMember, MetaCommand, MetaReply, REVOKED_MAX, first_nodes};
 use dkc_cluster::ring::{RingMap, voters_of_meta};
+use dkc_cluster::wire::PeerMessage;
 use dkc_kv::codec::{pack, unpack};
 use dkc_platform::retry::Retry;
 use dkc_raft::Transport;
@@ -31,12 +31,6 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The timeout for asking another member to initialise the meta group or to bar slaves.
 const INITIALISE_META_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The body of a `PeerControl` that asks the receiver to initialise the meta group if it is one of its
-/// voters.
-pub(crate) const BEGIN_META: &[u8] = b"\x01begin-meta";
-/// The prefix of a `PeerControl` that lists identities and access ids for the receiver to refuse.
-const BAR_PREFIX: &[u8] = b"\x01barred";
 
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
@@ -84,14 +78,11 @@ impl Bootstrapper {
         is_early
     }
 
-    /// Takes over the bootstrapping server's barred slaves. Returns false for other messages.
-    pub(crate) fn hear_barred(&self, body: &[u8]) -> bool {
-        let slaves = body.strip_prefix(BAR_PREFIX).map(|list| unpack::<Vec<NodeUuid>>(list, "barred slaves"));
-        let Some(Ok(slaves)) = slaves else { return false };
-        for slave in slaves {
+    /// Takes over the bootstrapping server's barred slaves.
+    pub(crate) fn hear_barred(&self, list: &[u8]) {
+        for slave in unpack::<Vec<NodeUuid>>(list, "barred slaves").unwrap_or_default() {
             self.bar(slave);
         }
-        true
     }
 
     async fn share_barred(&self, retry: &mut Retry) -> Result<(), BootstrapError> {
@@ -99,7 +90,7 @@ impl Bootstrapper {
         if barred.is_empty() {
             return Ok(());
         }
-        let request = Bytes::from([BAR_PREFIX, &pack(&barred)].concat());
+        let request = PeerMessage::Barred.with(&pack(&barred));
         for node in self.transport.others() {
             while let Err(error) =
                 self.transport.ask_control(node, request.clone(), INITIALISE_META_TIMEOUT).await
@@ -160,7 +151,7 @@ impl Bootstrapper {
     }
 
     async fn ask_voter_to_initialise(&self, voters: &[NodeId]) {
-        let request = Bytes::from_static(BEGIN_META);
+        let request = PeerMessage::BeginMeta.with(&[]);
         for voter in voters {
             match self.transport.ask_control(*voter, request.clone(), INITIALISE_META_TIMEOUT).await {
                 Ok(_) => return,
@@ -169,7 +160,7 @@ impl Bootstrapper {
         }
     }
 
-    /// Handles [`BEGIN_META`] from another server.
+    /// Handles [`PeerMessage::BeginMeta`] from another server.
     pub(crate) async fn begin_meta_if_voter(&self) -> Result<(), BootstrapError> {
         let voters = self.first_voters()?;
         if voters.contains(&self.local.id()) { self.initialise_meta_here(&voters).await } else { Ok(()) }

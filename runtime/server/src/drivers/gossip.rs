@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
+use dkc_cluster::wire::PeerMessage;
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
@@ -14,11 +15,6 @@ use tokio::time::Instant;
 use crate::state::gossip::GossipSummary;
 use crate::state::liveness::Liveness;
 use crate::state::load::ServerLoads;
-
-/// The body of the `PeerControl` request for gossip. The reply repeats these bytes and appends a
-/// `GossipSummary`. A server whose peer set lacks some servers appends nothing, because it cannot report on
-/// all.
-const GOSSIP_REQUEST: &[u8] = b"\x01seen";
 
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 /// The retry interval while no voter answers.
@@ -76,9 +72,10 @@ impl Gossip {
 
     /// Asks one voter for gossip. Returns false if another voter should be tried.
     async fn query(&self, voter: NodeId) -> bool {
-        let pending = self.transport.ask_control(voter, GOSSIP_REQUEST.into(), ASK_TIMEOUT);
+        let pending = self.transport.ask_control(voter, PeerMessage::Gossip.with(&[]), ASK_TIMEOUT);
         let Ok(Ok(answer)) = tokio::time::timeout(ASK_TIMEOUT, pending).await else { return false };
-        let Some(gossip) = answer.strip_prefix(GOSSIP_REQUEST).and_then(GossipSummary::decode) else {
+        let Some(gossip) = answer.strip_prefix(PeerMessage::Gossip.tag()).and_then(GossipSummary::decode)
+        else {
             return false;
         };
         self.transport.hear_oldest_wire(gossip.oldest_wire);
@@ -86,17 +83,14 @@ impl Gossip {
         true
     }
 
-    /// Answers a request for gossip. Returns `None` for other messages.
-    pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
-        if body != GOSSIP_REQUEST {
-            return None;
-        }
+    /// Answers a request for gossip.
+    pub(crate) fn answer(&self) -> Bytes {
         if !self.transport.peer_set().is_whole {
-            return Some(GOSSIP_REQUEST.into());
+            return PeerMessage::Gossip.with(&[]);
         }
         let mut kept = self.answer.lock();
         kept.take_if(|(created_at, _)| created_at.elapsed() >= REPLY_CACHE_TTL);
-        Some(kept.get_or_insert_with(|| (Instant::now(), self.build_reply())).1.clone())
+        kept.get_or_insert_with(|| (Instant::now(), self.build_reply())).1.clone()
     }
 
     fn build_reply(&self) -> Bytes {
@@ -105,7 +99,7 @@ impl Gossip {
             load_per_s: self.loads.total_per_s(),
             hindered: self.liveness.hindered(),
         };
-        let mut out = GOSSIP_REQUEST.to_vec();
+        let mut out = PeerMessage::Gossip.tag().to_vec();
         gossip.encode(&mut out);
         out.into()
     }

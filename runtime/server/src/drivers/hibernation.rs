@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::ordering::Gather;
-use dkc_cluster::wire::Kind;
+use dkc_cluster::wire::{Kind, PeerMessage};
 use dkc_platform::clock::grid;
 use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
@@ -54,9 +54,6 @@ const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
 /// measure the round-trip time.
 const BEATS_PER_ANSWER: u32 = 4;
 
-/// The prefix of a `PeerControl` that asks a follower to hibernate.
-const HIBERNATE: &[u8] = b"\x01rest";
-const BEAT: &[u8] = b"\x01beat";
 /// The reply with which a replica agrees to hibernate.
 const AGREED: &[u8] = b"\x01rests";
 
@@ -72,7 +69,7 @@ struct HibernateRequest {
 
 impl HibernateRequest {
     fn encode(&self) -> Bytes {
-        let mut out = encode_beat(HIBERNATE, self.process);
+        let mut out = encode_beat(PeerMessage::Hibernate.tag(), self.process);
         out.put_u16(self.group.0);
         out.put_u64(self.term);
         out.put_u64(self.last.leader_id.term);
@@ -181,7 +178,7 @@ impl Hibernator {
         };
         let kept = self.replicas.all().into_iter().filter(is_kept_here);
         let followers: BTreeSet<NodeId> = kept.flat_map(|group| beat_receivers(&group)).gather();
-        let body: Bytes = encode_beat(BEAT, self.own_process()).into();
+        let body: Bytes = encode_beat(PeerMessage::Beat.tag(), self.own_process()).into();
         for node in followers.into_iter().filter(|node| *node != self.local.id()) {
             let Some(timeout) = answer_within else {
                 if let Some(Ok(client)) = self.transport.link(node).map(|link| link.current()) {
@@ -325,11 +322,11 @@ impl Hibernator {
 
     /// Answers a beat or a request to hibernate. Returns `None` for other messages.
     pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
-        if let Some(mut rest) = body.strip_prefix(BEAT) {
+        if let Some(mut rest) = body.strip_prefix(PeerMessage::Beat.tag()) {
             self.beats.record(decode_leader_process(&mut rest)?, self.now());
             return Some(Bytes::new());
         }
-        let request = HibernateRequest::decode(body.strip_prefix(HIBERNATE)?)?;
+        let request = HibernateRequest::decode(body.strip_prefix(PeerMessage::Hibernate.tag())?)?;
         self.beats.record(request.process, self.now());
         let group = self.replicas.get(request.group)?;
         let is_agreed = !self.leadership.is_stopping()
@@ -365,7 +362,7 @@ mod tests {
         let process = LeaderProcess { leader: NodeId(3), run: 0x0102_0304 };
         let request = HibernateRequest { process, group: GroupId(7), term: 9, last: log_id(8, 77) };
         let bytes = request.encode();
-        let body = bytes.strip_prefix(HIBERNATE).unwrap();
+        let body = bytes.strip_prefix(PeerMessage::Hibernate.tag()).unwrap();
         assert_eq!(HibernateRequest::decode(body), Some(request));
         for length in 0..body.len() {
             assert_eq!(HibernateRequest::decode(&body[..length]), None, "cut at {length}");

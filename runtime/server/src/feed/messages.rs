@@ -7,10 +7,6 @@ use dkc_kv::change::{ChangeForm, Slots};
 use dkc_tablet::{NamespaceRead, NamespaceReply};
 use serde::{Deserialize, Serialize};
 
-/// The first bytes of a `PeerControl` request or reply that concerns the feed. A [`PeerRequest`] or
-/// [`PeerReply`] follows, encoded with `pack`.
-pub(crate) const PREFIX: &[u8] = b"\x01feed";
-
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum PeerRequest {
     /// The first round of taking a marker. The server starts or continues recording changes, and notes the

@@ -25,6 +25,7 @@ use consumers::safe;
 use dkc_base::ids::NodeId;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
+use dkc_cluster::wire::PeerMessage;
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::Mode;
 use dkc_platform::clock::agreed::AgreedClock;
@@ -33,7 +34,7 @@ use dkc_raft::Transport;
 use dkc_services::feed_buffer::FeedBuffer;
 pub(crate) use histories::Histories;
 pub(crate) use journal::Journal;
-use messages::{PREFIX, PeerReply, PeerRequest};
+use messages::{PeerReply, PeerRequest};
 use parking_lot::Mutex;
 pub(crate) use segmenting::segments;
 
@@ -121,7 +122,7 @@ impl Feed {
         if node == self.replicas.node() {
             return Ok(self.handle_peer_request(request.clone()).await);
         }
-        let body = [PREFIX, &pack(request)].concat().into();
+        let body = PeerMessage::Feed.with(&pack(request));
         let silent = |reason: String| AskError::Silent(format!("node {node}: {reason}"));
         let answer = if request.asks_for_page() {
             self.transport.transfer_control(node, body, timeout).await
@@ -130,13 +131,16 @@ impl Feed {
             tokio::time::timeout(timeout, pending).await.map_err(|_| silent("no reply in time".into()))?
         };
         let answer = answer.map_err(|error| silent(error.to_string()))?;
-        answer.strip_prefix(PREFIX).and_then(|reply| unpack(reply, "reply").ok()).ok_or(AskError::OldRelease)
+        answer
+            .strip_prefix(PeerMessage::Feed.tag())
+            .and_then(|reply| unpack(reply, "reply").ok())
+            .ok_or(AskError::OldRelease)
     }
 
-    /// Answers another server's request about the feed. Returns `None` for other messages.
-    pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
-        let request = unpack(body.strip_prefix(PREFIX)?, "request").ok()?;
-        Some([PREFIX, &pack(&self.handle_peer_request(request).await)].concat().into())
+    /// Answers another server's request about the feed. Returns `None` if it is unknown.
+    pub async fn answer(&self, request: &[u8]) -> Option<Bytes> {
+        let request = unpack(request, "request").ok()?;
+        Some(PeerMessage::Feed.with(&pack(&self.handle_peer_request(request).await)))
     }
 
     async fn handle_peer_request(&self, request: PeerRequest) -> PeerReply {

@@ -231,7 +231,7 @@ fn dispatch_frames(
         if matches!(frame.kind, Kind::Request | Kind::Run | Kind::Relay) {
             dkc_platform::blocking::leave_runtime_if_large(frame.body.len());
         }
-        if frame.kind == Kind::PeerControl && frame.body == wire::AGREED_TIME {
+        if frame.kind == Kind::PeerControl && frame.body == wire::PeerMessage::AgreedTime.tag() {
             let time = port.meta.agreed_now_ms().map(u64::to_be_bytes);
             send(&connection.sender, Kind::PeerAnswer, frame.id, frame.group, time.as_slice().as_flattened());
             continue;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_base::ordering::Gather;
+use dkc_cluster::wire::PeerMessage;
 use dkc_platform::worker;
 use dkc_raft::{PeerSet, Transport, patience};
 use parking_lot::Mutex;
@@ -20,17 +21,6 @@ use tokio::time::Instant;
 
 use super::gossip::{GossipSummary, UnavailableReason};
 
-/// The prefix of a `PeerControl` that announces that a server declines leadership. Its node id (u64) follows.
-const STOPPING: &[u8] = b"\x01stopping";
-
-/// The prefix of the announcement that a server's disk is full. Such a server also sends `STOPPING`, to
-/// decline leadership, although it keeps running.
-const DISK_FULL: &[u8] = b"\x01full";
-/// The prefix of the announcement that a server's disk has room again.
-const DISK_HAS_ROOM: &[u8] = b"\x01roomy";
-/// The request for the servers to which the receiver is connected. The reply repeats these bytes and appends
-/// their node ids (u64).
-const CONNECTED: &[u8] = b"\x01connected";
 const CONNECTED_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a peer has declined leadership, this server transfers none to it for this long. A new connection
 /// from the peer ends the time early, because it usually means that the peer has restarted.
@@ -177,22 +167,19 @@ impl Liveness {
 
     /// Asks `node` to which servers it is connected.
     pub(crate) async fn ask_connected(&self, node: NodeId) -> Option<BTreeSet<NodeId>> {
-        let request = Bytes::from_static(CONNECTED);
+        let request = PeerMessage::Connected.with(&[]);
         let reply = self.transport.ask_control(node, request, CONNECTED_TIMEOUT).await.ok()?;
-        let (ids, _) = reply.strip_prefix(CONNECTED)?.as_chunks::<8>();
+        let (ids, _) = reply.strip_prefix(PeerMessage::Connected.tag())?.as_chunks::<8>();
         Some(ids.iter().map(|id| NodeId(u64::from_be_bytes(*id))).gather())
     }
 
-    /// Answers another server's `ask_connected`. Returns `None` for other messages.
-    pub(crate) fn answer(&self, body: &[u8]) -> Option<Bytes> {
-        if body != CONNECTED {
-            return None;
-        }
-        let (peer_set, mut reply) = (self.transport.peer_set(), CONNECTED.to_vec());
+    /// Answers another server's `ask_connected`.
+    pub(crate) fn answer(&self) -> Bytes {
+        let (peer_set, mut reply) = (self.transport.peer_set(), PeerMessage::Connected.tag().to_vec());
         for node in peer_set.watched.iter().filter(|node| self.is_up(**node)) {
             reply.extend_from_slice(&node.0.to_be_bytes());
         }
-        Some(reply.into())
+        reply.into()
     }
 
     /// Returns the age of the connection to `node`.
@@ -254,16 +241,13 @@ impl Liveness {
 
     /// Announces to the connected servers of the peer set that this server declines leadership.
     pub(crate) async fn decline_leadership(&self) {
-        let body: Bytes = [STOPPING, &self.node.0.to_be_bytes()].concat().into();
+        let body: Bytes = PeerMessage::Stopping.with(&self.node.0.to_be_bytes());
         self.transport.tell_connected(body).await;
     }
 
     pub(crate) async fn say_disk_is(&self, is_full: bool) {
-        self.transport
-            .tell_connected(
-                [if is_full { DISK_FULL } else { DISK_HAS_ROOM }, &self.node.0.to_be_bytes()].concat().into(),
-            )
-            .await;
+        let kind = if is_full { PeerMessage::DiskFull } else { PeerMessage::DiskHasRoom };
+        self.transport.tell_connected(kind.with(&self.node.0.to_be_bytes())).await;
     }
 
     /// Returns the other servers that have announced a full disk within the last `DECLINING_MAX`, and have
@@ -278,16 +262,14 @@ impl Liveness {
     }
 
     /// Records another server's announcement that it declines leadership, or that its disk is full or has
-    /// room again. Returns false for other messages.
-    pub(crate) fn hear_declined(&self, body: &[u8]) -> bool {
-        let Some((word, id)) = body.split_last_chunk() else { return false };
-        let node = NodeId(u64::from_be_bytes(*id));
-        match word {
-            STOPPING => self.draining.lock().insert(node, Instant::now() + DRAINING_MAX),
-            DISK_FULL => self.full.lock().insert(node, Instant::now()),
-            DISK_HAS_ROOM => self.full.lock().remove(&node),
-            _ => return false,
+    /// room again.
+    pub(crate) fn hear_declined(&self, kind: PeerMessage, id: &[u8]) {
+        let Ok(node) = id.try_into().map(|id| NodeId(u64::from_be_bytes(id))) else { return };
+        match kind {
+            PeerMessage::Stopping => self.draining.lock().insert(node, Instant::now() + DRAINING_MAX),
+            PeerMessage::DiskFull => self.full.lock().insert(node, Instant::now()),
+            PeerMessage::DiskHasRoom => self.full.lock().remove(&node),
+            _ => None,
         };
-        true
     }
 }

@@ -14,15 +14,12 @@ use bytes::Bytes;
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_base::ordering::Gather;
 use dkc_cluster::ring::TabletLoad;
+use dkc_cluster::wire::PeerMessage;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::liveness::Liveness;
-
-/// The prefix of a `PeerControl` that reports a load. The node id (u64) and its operations per second (u64)
-/// follow.
-const LOAD: &[u8] = b"\x01load";
 
 /// The loads that other servers have reported.
 pub(crate) struct ServerLoads {
@@ -38,11 +35,10 @@ impl ServerLoads {
         ServerLoads { node, transport, liveness, reported: Mutex::default(), total_per_s: AtomicU64::new(0) }
     }
 
-    /// Records another server's load. Returns false for other messages.
-    pub(crate) fn record(&self, body: &[u8]) -> bool {
-        let Some((node, per_s)) = decode(body) else { return false };
+    /// Records another server's load.
+    pub(crate) fn record(&self, body: &[u8]) {
+        let Some((node, per_s)) = decode(body) else { return };
         self.reported.lock().insert(node, (per_s, Instant::now()));
-        true
     }
 
     /// Returns the operations per second of the whole cluster. That is `own_per_s` plus the reports that are
@@ -68,11 +64,11 @@ impl ServerLoads {
 }
 
 fn encode(node: NodeId, per_s: u64) -> Bytes {
-    [LOAD, &node.0.to_be_bytes(), &per_s.to_be_bytes()].concat().into()
+    [PeerMessage::Load.tag(), &node.0.to_be_bytes(), &per_s.to_be_bytes()].concat().into()
 }
 
 fn decode(body: &[u8]) -> Option<(NodeId, u64)> {
-    let (node, per_s) = body.strip_prefix(LOAD)?.split_first_chunk()?;
+    let (node, per_s) = body.strip_prefix(PeerMessage::Load.tag())?.split_first_chunk()?;
     let per_s = per_s.try_into().ok()?;
     Some((NodeId(u64::from_be_bytes(*node)), u64::from_be_bytes(per_s)))
 }

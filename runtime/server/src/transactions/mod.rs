@@ -50,11 +50,6 @@ const COUNTED_MAX_BYTES: usize = RUNNING_MAX_BYTES / 4 * 3;
 /// The bytes that each transaction counts in addition to its commands, which limits their number.
 const TRANSACTION_BYTES: usize = 8 * 1024;
 
-/// Answers a coordinator of 0.5.0 that asks for a pause of the writes. The reply lets it take locks instead.
-pub(crate) fn decline_pause(body: &[u8]) -> Option<bytes::Bytes> {
-    body.starts_with(b"\x01pause").then(|| bytes::Bytes::from_static(b"\x01started"))
-}
-
 /// The coordinator of all transactions whose deciding tablet this server leads.
 pub(crate) struct Coordinator {
     /// It is set after the node port has opened.
