@@ -16,14 +16,17 @@ pub struct NotText {
 /// Returns the text with `\n` line ends and without a byte-order mark.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
-    let text = with_line_feeds(text);
-    match text.split_once(char::REPLACEMENT_CHARACTER).filter(|_| is_malformed) {
-        Some((valid, _)) => {
-            let last_line = valid.rsplit('\n').next().unwrap_or_default();
-            Err(NotText { line: 1 + valid.matches('\n').count(), byte: 1 + last_line.len() })
-        }
-        None => Ok(text),
-    }
+    if is_malformed { Err(first_malformed(bytes)) } else { Ok(with_line_feeds(text)) }
+}
+
+fn first_malformed(bytes: &[u8]) -> NotText {
+    let mut decoder = encoding_rs::UTF_8.new_decoder();
+    let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut valid = String::with_capacity(room.unwrap_or_default());
+    let _ = decoder.decode_to_string_without_replacement(bytes, &mut valid, true);
+    let valid = with_line_feeds(valid.into());
+    let last_line = valid.rsplit('\n').next().unwrap_or_default();
+    NotText { line: 1 + valid.matches('\n').count(), byte: 1 + last_line.len() }
 }
 
 /// Like [`decode`], but replaces invalid bytes with U+FFFD. Use it if only a part of the file matters, as in
@@ -68,6 +71,7 @@ mod tests {
     #[test]
     fn invalid_bytes_are_located_or_replaced() {
         assert_eq!(decode(&[0xff, 0xfe, 0x00]), Err(NotText { line: 1, byte: 1 }), "half a character");
+        assert_eq!(decode(b"\xef\xbf\xbd\r\na\xff"), Err(NotText { line: 2, byte: 2 }), "a valid U+FFFD");
         assert_eq!(decode(b"a\rb\r\ncaf\xe9\n"), Err(NotText { line: 3, byte: 4 }));
         assert_eq!(decode_lossy(b"caf\xe9\r\n"), "caf\u{fffd}\n");
         assert_eq!(decode("\u{fffd}".as_bytes()).as_deref(), Ok("\u{fffd}"));
