@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{pack, unpack};
+use crate::reader::{pack, unpack};
 use crate::{Reply, Value};
 
 /// The expiring and expired keys of one namespace, in one tablet or in several.

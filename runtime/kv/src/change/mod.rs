@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 pub use swaps::Swaps;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::pack;
 use crate::operation::stream::{StreamId, StreamPart};
+use crate::reader::pack;
 use crate::{Key, Recache, Score};
 
 /// The elements of a collection are divided into edits of about this size.

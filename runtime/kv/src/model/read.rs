@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::FieldExpiries;
 use crate::change::Kind;
-use crate::codec::unpack;
 use crate::decimal::parse_float;
 use crate::operation::stream::StreamPage;
 use crate::operation::{Act, Content, FieldAct, HashAct, ListAct, SetAct, SortedSetAct, Span, StreamAct};
+use crate::reader::unpack;
 use crate::{Score, Value};
 
 /// Where a part of a collection begins. Only the same kind of [`PartReader`] can continue there.

@@ -22,7 +22,7 @@ use super::{
     Operation, Operations, Script, SetAct, SetAnswer, Sort, SortedSetAct, StreamAct, StringAct,
 };
 use crate::channels::Message;
-use crate::codec::{Reader, pack, unpack};
+use crate::reader::{Reader, pack, unpack};
 use crate::{Expiry, Key};
 
 /// The first byte of the cursor that stands for [`Act::ReadPart`].

@@ -27,12 +27,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::channels::{LeaderQuery, LeaderQueryKind};
-use crate::codec::{BadBytes, pack, unpack};
 use crate::layout::{LayoutReply, LayoutWrite, Moved, Report, Serving, TWIN_KEY, Twins, records};
 use crate::operation::evaluated::{Check, DraftCall};
 use crate::operation::terms::Terms;
 use crate::operation::transaction::{AttemptId, TransactionStep};
 use crate::operation::{Act, Content, KeyAct};
+use crate::reader::{BadBytes, pack, unpack};
 use crate::standby::{StandbyAction, StandbyWrite};
 use crate::{Expiry, Key, Operation, Operations, Read, Reply, Write};
 
