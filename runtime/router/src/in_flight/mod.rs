@@ -2,6 +2,7 @@
 //! between the connections and the retry queue until it is complete.
 
 mod moved;
+mod read_frame;
 mod run;
 
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use dkc_net::{Client, ExtensionLimits, LARGE_FRAME_BYTES, Link, NetError, Receiv
 use dkc_platform::activity::refused;
 use dkc_platform::retry::backoff;
 use dkc_tablet::transactions::spans_slots;
+pub(crate) use read_frame::{FollowingReads, OrderedReads};
 use run::{LaterCommands, LoggedRead};
 use tokio::time::Instant;
 
 use crate::batch::ReplyBatch;
 use crate::late_reply::LateReply;
 use crate::leader_read::{LeaderRead, is_simple_read};
-use crate::ordered_reads::{FollowingReads, OrderedReads};
 use crate::routes::{Route, View};
 use crate::session::{Session, TabletState};
 use crate::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
