@@ -395,10 +395,10 @@ fn an_unknown_option_may_contain_any_character() {
 #[test]
 fn a_host_may_still_be_named_app() {
     let (mut prompt, script) = (context(false), Context { is_script: true, ..context(false) });
-    assert_eq!(
-        parse_result("register app web", &script),
-        "register host app web     (app and web are hosts here; an application needs --on HOST)"
+    assert!(
+        parse_result("register app web", &script).contains("register host app web     (if app is a host)")
     );
+    assert_eq!(parse_result("register host app web", &script), "register host app web");
     assert_eq!(parse_result("register app1 app2", &prompt), "register host app1 app2");
     assert!(parse_result("register app shop", &prompt).contains("--on"));
     assert!(parse_result("register app shop --tls", &script).contains("--on"));
