@@ -68,6 +68,9 @@ pub trait Receive: Send {
         None
     }
 
+    /// Called on each tick on which the request has outlived its timeout and the server is executing commands.
+    fn note_execution(&mut self, _now: Instant) {}
+
     /// Called just before `receive` gets a timeout. `is_leading` is true if the server has recently confirmed
     /// that it leads the request's Raft group. The method may return another receiver, which waits for the
     /// late reply until the given time.
@@ -181,6 +184,9 @@ impl OutstandingRequests {
                 // not yet been asked whether it leads.
                 keeps_waiting |= !waiting.is_queried && limits.leading <= now;
                 keeps_waiting |= self.confirmations.extends(waiting.group, limits, now);
+                if waiting.deadline <= now && self.confirmations.is_executing(waiting.group, now) {
+                    waiting.receiver.note_execution(now);
+                }
                 if keeps_waiting && (waiting.since + TICK <= now || waiting.deadline <= now + TICK) {
                     waiting.is_queried = true;
                     review.to_query.insert(waiting.group);

@@ -83,13 +83,20 @@ impl Confirmations {
         if self.denied_at.contains_key(&group) {
             return false;
         }
-        let is_valid = |at: Instant, limit: Instant| now < limit.min(at + CONFIRMATION_VALID);
-        self.congested_at.is_some_and(|at| is_valid(at, limits.executing))
-            || self.by_group.get(&group).is_some_and(|confirmed| {
-                is_valid(confirmed.leading, limits.leading)
-                    || confirmed.executing.is_some_and(|at| is_valid(at, limits.executing))
-            })
+        let leading = self.by_group.get(&group).map(|confirmed| confirmed.leading);
+        (now < limits.leading && is_valid(leading, now))
+            || (now < limits.executing && self.is_executing(group, now))
     }
+
+    /// Returns true if only the execution of commands, or a large frame, delays the group's replies.
+    pub(crate) fn is_executing(&self, group: GroupId, now: Instant) -> bool {
+        let executing = self.by_group.get(&group).and_then(|confirmed| confirmed.executing);
+        !self.denied_at.contains_key(&group) && is_valid(executing.max(self.congested_at), now)
+    }
+}
+
+fn is_valid(confirmed_at: Option<Instant>, now: Instant) -> bool {
+    confirmed_at.is_some_and(|at| now < at + CONFIRMATION_VALID)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::{Namespace, NodeId};
+use dkc_base::ids::{Namespace, NodeId, RingVersion};
 use dkc_cluster::wire::{Answer, Progress, Request};
 use dkc_kv::{Command, Key, Read, Reply, Write};
 use parking_lot::Mutex;
@@ -90,6 +90,27 @@ async fn a_write_waits_beyond_its_deadline_only_while_the_leader_executes() {
     assert!(expired[0].as_ref().is_err_and(RouteError::is_too_slow), "{expired:?}");
     assert!(stuck[0].as_ref().is_err_and(RouteError::is_outcome_unknown), "{stuck:?}");
     assert_eq!(seen.len(), 1);
+}
+
+#[tokio::test]
+async fn a_write_that_has_executed_beyond_its_deadline_is_retried_after_an_election() {
+    let deposed = || Answer::NotLeader { leader: None, ring_version: RingVersion(1) };
+    let script = move |count| if count == 0 { Act::Slow(SLOW, deposed()) } else { Act::Answer(done()) };
+    let (outcomes, seen) = run(vec![write()], (SHORT, Progress::Executing), script).await;
+    assert_eq!((outcomes, seen.len()), (vec![Ok(Reply::Done)], 2));
+}
+
+#[tokio::test]
+async fn a_write_that_has_executed_beyond_its_deadline_is_retried_when_the_reports_end() {
+    let script = |_, request: &Request, _| if request.is_retry { Act::Answer(done()) } else { Act::Silence };
+    let cluster = Cluster::start(1, 1, script).await;
+    cluster.set_progress(NodeId(1), Progress::Executing);
+    let router = cluster.router(SLOW);
+    let (outcomes, ()) = tokio::join!(router.execute_all(vec![write()]), async {
+        tokio::time::sleep(SLOW + SHORT).await;
+        cluster.set_progress(NodeId(1), Progress::NotLeading);
+    });
+    assert_eq!(outcomes, [Ok(Reply::Done)]);
 }
 
 #[tokio::test]

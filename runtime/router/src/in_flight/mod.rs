@@ -96,6 +96,10 @@ pub(super) struct InFlightCommand {
     follower_read_at: Option<Instant>,
     started: Instant,
     deadline: Instant,
+    /// How far a leader that is executing commands can still extend the deadline. It is zero for a read.
+    overtime: Duration,
+    /// When the current attempt last waited for a leader that was executing commands.
+    executing_at: Option<Instant>,
     failures: u32,
     redirections: u32,
     unknown_answers: u32,
@@ -191,6 +195,7 @@ impl InFlightCommand {
     ) -> Box<InFlightCommand> {
         let deadline = started + shared.deadline();
         let staleness_max_ms = call.staleness_max_ms.filter(|_| !spans_slots(&call.command));
+        let is_write = matches!(call.command, Command::Write(_));
         let request = Request { reply_is_bounded: call.reply_is_bounded, ..Request::new(call.command) };
         Box::new(InFlightCommand {
             shared: shared.clone(),
@@ -206,6 +211,8 @@ impl InFlightCommand {
             follower_read_at: None,
             started,
             deadline,
+            overtime: if is_write { WRITE_EXTRA_WAIT_MAX } else { Duration::ZERO },
+            executing_at: None,
             failures: 0,
             redirections: 0,
             unknown_answers: 0,
@@ -509,6 +516,8 @@ impl InFlightCommand {
                 return NextStep::AtOnce;
             }
             Ok(Answer::Busy | Answer::NoSession) => {
+                // The leader was executing other commands.
+                self.executing_at = None;
                 self.has_queued_too_long |= Instant::now() >= self.start_by;
                 self.last_error = LastError::Busy(node);
             }
@@ -680,6 +689,17 @@ impl InFlightCommand {
         }
     }
 
+    /// Restarts the deadline at the leader's last report of execution. Otherwise a long write would have no
+    /// time left for a retry, and one late report or an election would leave its outcome unknown.
+    fn discount_execution(&mut self) {
+        let Some(executing_at) = self.executing_at.take() else { return };
+        // A retry must arrive while the tablet still keeps the session.
+        let latest = self.started + Duration::from_millis(dkc_tablet::KEEP_MIN_MS / 2);
+        let wanted = latest.min(executing_at + self.shared.deadline());
+        let granted = wanted.saturating_duration_since(self.deadline).min(self.overtime);
+        (self.deadline, self.overtime) = (self.deadline + granted, self.overtime - granted);
+    }
+
     fn may_have_applied(&self) -> bool {
         let reports_unknown = !Mutant::UnknownReportedAsFailed.is_active();
         reports_unknown && self.is_ambiguous && self.is_write()
@@ -703,7 +723,8 @@ impl InFlightCommand {
         self.late_reply.get_or_insert_with(|| LateReply::to(&self.request.command)).clone()
     }
 
-    fn proceed(self: Box<Self>, next: NextStep) {
+    fn proceed(mut self: Box<Self>, next: NextStep) {
+        self.discount_execution();
         match next {
             NextStep::Done(outcome) => self.finish(outcome),
             NextStep::AtOnce => self.send(),
@@ -793,12 +814,16 @@ impl Receive for InFlightCommand {
         // A relay cannot confirm that the leader still leads. A `Read::Channels` query may be a long poll,
         // which is slow on purpose.
         let is_poll = matches!(self.request.command, Command::Read(Read::Channels(_)));
-        let overtime = if self.is_write() { WRITE_EXTRA_WAIT_MAX } else { Duration::ZERO };
-        let limits = ExtensionLimits { leading: self.deadline, executing: self.deadline + overtime };
+        let limits = ExtensionLimits { leading: self.deadline, executing: self.deadline + self.overtime };
         (self.relay.is_none() && !is_poll).then_some(limits)
     }
 
+    fn note_execution(&mut self, now: Instant) {
+        self.executing_at = Some(now);
+    }
+
     fn timed_out(&mut self, is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
+        self.discount_execution();
         let has_time = Instant::now() < self.deadline;
         self.is_leader_slow = is_leading && !has_time && self.relay.is_none();
         // A read for the cache ignores late replies, because `request.is_tracked` describes only the latest
