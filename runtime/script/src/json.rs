@@ -132,16 +132,19 @@ fn put_table(lua: &Lua, settings: &Settings, table: &Table, depth: usize, out: &
 fn put_text(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
     check_size(out.len() + text.len())?;
     out.push(b'"');
-    for &byte in text {
-        if !matches!(byte, ..b' ' | 0x7f | b'"' | b'\\' | b'/') {
-            out.push(byte);
-        } else if let Some((_, letter)) = ESCAPES.iter().find(|(escaped, _)| *escaped == byte) {
+    let mut rest = text;
+    while let Some(at) = rest.iter().position(|byte| matches!(byte, ..b' ' | 0x7f | b'"' | b'\\' | b'/')) {
+        let byte = rest[at];
+        out.extend_from_slice(&rest[..at]);
+        rest = &rest[at + 1..];
+        if let Some((_, letter)) = ESCAPES.iter().find(|(escaped, _)| *escaped == byte) {
             out.extend([b'\\', *letter]);
         } else {
             out.extend(format!("\\u{byte:04x}").bytes());
         }
-        check_size(out.len())?;
+        check_size(out.len() + rest.len())?;
     }
+    out.extend_from_slice(rest);
     out.push(b'"');
     Ok(())
 }
@@ -238,13 +241,20 @@ impl Parser<'_> {
     fn text(&mut self) -> Result<Value> {
         let mut text = Vec::new();
         loop {
+            let plain_bytes = memchr::memchr2(b'"', b'\\', self.rest).unwrap_or(self.rest.len());
+            let plain;
+            (plain, self.rest) = self.rest.split_at(plain_bytes);
             match self.rest.split_off_first() {
-                Some(b'"') => return self.lua.create_string(text).map(Value::String),
-                Some(b'\\') => match self.parse_escape() {
-                    Some(letter) => text.extend(letter.encode_utf8(&mut [0; 4]).bytes()),
-                    None => return self.fail_expecting("escape code"),
-                },
-                Some(byte) => text.push(*byte),
+                Some(b'"') if text.is_empty() => return self.lua.create_string(plain).map(Value::String),
+                Some(b'"') => {
+                    text.extend_from_slice(plain);
+                    return self.lua.create_string(text).map(Value::String);
+                }
+                Some(_) => {
+                    let Some(letter) = self.parse_escape() else { return self.fail_expecting("escape code") };
+                    text.extend_from_slice(plain);
+                    text.extend(letter.encode_utf8(&mut [0; 4]).bytes());
+                }
                 None => return self.fail_expecting("end of string"),
             }
         }
