@@ -509,6 +509,9 @@ codes! {
     BACKUP_EXISTS = 733, Refused,
         "A backup is never overwritten. Choose another name, or delete the one that is there.",
         "バックアップが上書きされることはありません。別の名前を選ぶか、既存のものを削除してください。";
+    BACKUP_RUNS = 753, Failed,
+        "The servers keep one consistent snapshot of a cluster at a time, and another backup or export has it. Run the command again when that has ended.",
+        "サーバが保持できるクラスタの一貫したスナップショットは一度に一つだけで、別のバックアップまたはエクスポートが使用中です。終了後にコマンドを再実行してください。";
     BACKUP_LOCKED = 736, Refused,
         "The backup is encrypted, and no given key decrypts it. `backup show` lists the public keys it is encrypted to. Pass a file with a matching secret key to --identity. The backup cannot be read without one. Nothing was changed.",
         "バックアップは暗号化されており、復号できる鍵がありません。`backup show` でどの公開鍵に対して暗号化されたかを確認できます。--identity にいずれかの秘密鍵のファイルを指定します。鍵がなければ誰にも読めません。何も変更されていません。";

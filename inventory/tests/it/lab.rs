@@ -225,6 +225,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
             replica_problems: Default::default(),
             feed: Default::default(),
             trouble: None,
+            is_disk_full: None,
             merge: None,
             operation: None,
             holder_silent_ms: None,

@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 use crate::operation::{Act, KeyAct, Operation, Operations};
 
 /// The prefix of the error for a write that is refused for lack of space. Redis uses the same code.
-pub const NO_SPACE: &str = "OOM ";
+pub(crate) const NO_SPACE: &str = "OOM ";
 /// The prefix of that error if the cause is a full disk rather than a quota.
 pub const DISKS_FULL: &str = "OOM the servers' disks are full";
+/// The start of the refusal for a namespace that has used its quota.
+pub const QUOTA_USED: &str = "OOM the namespace ";
 /// The smallest allowed quota. A smaller one probably lacks its unit, and would empty the namespace.
 const BYTES_MIN: u64 = 1_000_000;
 

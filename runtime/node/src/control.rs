@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
+use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, Cause, ControlReply, ControlRequest};
 use dkc_platform::durable_file::create_private_directory;
 use dkc_platform::{accept, unix_socket};
 use futures::future::BoxFuture;
@@ -131,7 +131,7 @@ async fn answer_control_word(line: &str, handler: &dyn Handler) -> String {
 async fn answer_json(line: &str, handler: &dyn Handler) -> Vec<u8> {
     let reply = match ControlRequest::from_json(line) {
         Ok(request) => handler.handle(request).await,
-        Err(e) => ControlReply::refusal(format!("invalid request: {e}")),
+        Err(e) => ControlReply::refusal_for(Cause::UnknownRequest, format!("invalid request: {e}")),
     };
     reply.to_json().unwrap_or_else(|e| format!("{{\"error\":{{\"message\":\"{e}\"}}}}")).into_bytes()
 }

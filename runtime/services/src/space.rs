@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use dkc_base::ids::Namespace;
 use dkc_kv::Write;
 use dkc_kv::operation::Act;
-use dkc_kv::quota::{DISKS_FULL, NO_SPACE, Policy, may_grow};
+use dkc_kv::quota::{DISKS_FULL, Policy, QUOTA_USED, may_grow};
 use dkc_tablet::evaluation::Shortage;
 use parking_lot::Mutex;
 
@@ -71,7 +71,7 @@ impl Space {
         };
         match (quota.policy, self.excess.lock().get(namespace)) {
             (Policy::Refuse, _) | (_, Some(Excess::Stuck)) => Verdict::Short(Shortage::Quota(format!(
-                "{NO_SPACE}the namespace {namespace} has used its quota of {} bytes (parameter quotas)",
+                "{QUOTA_USED}{namespace} has used its quota of {} bytes (parameter quotas)",
                 quota.bytes_max
             ))),
             (_, Some(Excess::UpTo(bytes))) if usage.bytes > *bytes => Verdict::Wait,

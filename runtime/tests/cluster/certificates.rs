@@ -242,8 +242,7 @@ fn a_slave_that_is_revoked_before_the_bootstrap_reaches_no_server() {
     let early = runtime.block_on(connect(&lab.servers[1], &revoked));
     let revoke =
         ControlRequest::RevokeSlave { uuid: revoked.identity().node, id: SlaveId(7), by: "ann".into() };
-    let not_founded = dkc_cluster::meta::MetaRefusal::NotFounded.to_string();
-    assert_eq!(lab.servers[0].ask(&revoke), ControlReply::refusal(not_founded));
+    assert_eq!(lab.servers[0].ask(&revoke), dkc_cluster::meta::MetaRefusal::NotFounded.into());
     lab.found();
     wait_for("its connection is closed", || !early.is_open());
     for server in &lab.servers {

@@ -410,7 +410,7 @@ impl Requests<'_> {
         let reply = self.server.request_unchecked(request, REQUEST_TIMEOUT).await;
         self.is_connected = reply.is_ok();
         match reply.map_err(|error| temporary(error.to_string()))? {
-            ControlReply::Error { message, is_outcome_unknown, is_unreachable }
+            ControlReply::Error { message, is_outcome_unknown, is_unreachable, .. }
                 if is_outcome_unknown || is_unreachable =>
             {
                 Err(temporary(message))

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
+use dkc_cluster::control::Cause;
 use dkc_inventory::planning::{ClusterAction, Plan, PlanRefusals, layout};
 
 use super::journal::JournalError;
@@ -37,7 +38,11 @@ pub(crate) fn to_result(plan: &Plan, report: &Report, is_resumable: bool) -> Res
         [one] => {
             let (number, host) = (one.step.number, &one.step.host);
             let message = format!("{}: step {number} of {all} failed on {host}", plan.command);
-            add_failure(CommandError::new(&codes::STEP_FAILED, message), &one.error, "")
+            let code = match one.error {
+                StepError::Server { cause: Cause::SnapshotInUse, .. } => &codes::BACKUP_RUNS,
+                _ => &codes::STEP_FAILED,
+            };
+            add_failure(CommandError::new(code, message), &one.error, "")
         }
         several => several.iter().fold(
             CommandError::new(

@@ -403,6 +403,7 @@ mod tests {
             replica_problems: Default::default(),
             feed: Default::default(),
             trouble: None,
+            is_disk_full: Some(false),
             merge: None,
             operation: None,
             holder_silent_ms: None,

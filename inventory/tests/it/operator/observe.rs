@@ -109,7 +109,8 @@ impl World {
         // The shell must compute the tolerance itself.
         server_status.tolerates = u32::MAX;
         server_status.disk_free_bytes = self.free_bytes(&member.address.host);
-        server_status.trouble = self.is_full(member).then(|| "too little disk space".into());
+        server_status.trouble = self.is_full(member).then(|| "its disk is full".into());
+        server_status.is_disk_full = Some(self.is_full(member));
         (server_status.merge, server_status.operation) =
             (self.meta.merge().cloned(), self.meta.operation().cloned());
         server_status.holder_silent_ms = server_status.operation.as_ref().map(|_| 600_000);

@@ -14,7 +14,7 @@ use dkc_base::ids::TabletId;
 use serde::{Deserialize, Serialize};
 
 use super::crossings::{OversizedCall, PairCrossings};
-use super::{ControlReply, ControlRequest, Figures, RestartProgress};
+use super::{Cause, ControlReply, ControlRequest, Figures, RestartProgress};
 use crate::backup_node::Report;
 use crate::layout::{LayoutReply, LayoutRequest};
 
@@ -89,7 +89,7 @@ pub(super) fn decode_request(line: &str) -> Option<serde_json::Result<ControlReq
 pub(super) fn decode_reply(line: &str) -> Option<serde_json::Result<ControlReply>> {
     let value = value_of("reply", line)?;
     Some(match serde_json::from_str(value) {
-        Ok(ErrorForm::Unknown) => Ok(ControlReply::refusal(UNKNOWN_CALL)),
+        Ok(ErrorForm::Unknown) => Ok(ControlReply::refusal_for(Cause::UnknownRequest, UNKNOWN_CALL)),
         Ok(ErrorForm::Failed(message)) => Ok(ControlReply::refusal(message)),
         Err(_) => ReplyForm::deserialize(&mut serde_json::Deserializer::from_str(value)),
     })
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn a_later_release_may_add_calls_and_figures() {
         let error = ControlRequest::from_json(r#"{"call":{"later":1}}"#).unwrap_err();
-        assert_eq!(Cause::quoted_in(&format!("invalid request: {error}")), Cause::UnknownRequest);
+        assert!(format!("invalid request: {error}").starts_with(UNKNOWN_CALL), "{error}");
         let reply = ControlReply::from_json(r#"{"reply":{"figures":{"slowed_tablets":2,"later":1}}}"#);
         assert_eq!(reply.unwrap().into_figures(), Some(Figures { slowed_tablets: 2, ..Figures::default() }));
     }

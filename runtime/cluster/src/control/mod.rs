@@ -41,11 +41,11 @@ mod import;
 mod json;
 mod latency;
 pub mod packed;
+mod previous_release;
 mod replicas;
 mod restart;
 #[cfg(test)]
 mod tests;
-mod texts;
 mod workers;
 
 pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, SlowCommand};
@@ -69,8 +69,8 @@ pub use workers::WorkerStatus;
 
 pub use crate::meta::MetaView;
 
-/// The start of the error with which a server refuses a second [`ControlRequest::Cut`]. It identifies
-/// [`Cause::SnapshotInUse`], so it must not change.
+/// The start of the error with which a server refuses a second [`ControlRequest::Cut`]. A shell of 0.5.0
+/// compares it.
 pub const SNAPSHOT_IN_USE: &str = "another backup of this cluster runs";
 /// The maximum length of a request line.
 pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
@@ -500,18 +500,34 @@ pub enum ControlReply {
         /// the request.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_unreachable: bool,
+        /// `None` from a node of 0.5.0. Read it with [`ControlReply::cause`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cause: Option<Cause>,
     },
 }
 
 impl ControlReply {
     /// Returns an error reply for a request that changed nothing.
     pub fn refusal(message: impl Into<String>) -> ControlReply {
-        ControlReply::Error { message: message.into(), is_outcome_unknown: false, is_unreachable: false }
+        ControlReply::refusal_for(Cause::Other, message)
+    }
+
+    /// Returns a refusal on whose cause the shell acts.
+    pub fn refusal_for(cause: Cause, message: impl Into<String>) -> ControlReply {
+        let (message, cause) = (message.into(), Some(cause));
+        ControlReply::Error { message, is_outcome_unknown: false, is_unreachable: false, cause }
+    }
+
+    /// Returns an error reply for a request that has reached no leader. Another server may succeed.
+    pub fn unreachable(message: impl Into<String>) -> ControlReply {
+        let (message, cause) = (message.into(), Some(Cause::Other));
+        ControlReply::Error { message, is_outcome_unknown: false, is_unreachable: true, cause }
     }
 
     /// Returns an error reply for a change that may or may not have happened.
     pub fn unknown(message: impl Into<String>) -> ControlReply {
-        ControlReply::Error { message: message.into(), is_outcome_unknown: true, is_unreachable: false }
+        let (message, cause) = (message.into(), Some(Cause::Other));
+        ControlReply::Error { message, is_outcome_unknown: true, is_unreachable: false, cause }
     }
 
     /// Returns the figures, if the node has sent them.
@@ -745,6 +761,9 @@ pub struct ServerStatus {
     /// The reason why the server cannot acknowledge writes, such as a full disk or an unfinished rollback
     /// check after its start. `None` if it can.
     pub trouble: Option<String>,
+    /// Whether a full disk is that reason. `None` from a server of 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_disk_full: Option<bool>,
     /// The running merge, as far as this node knows.
     #[serde(default)]
     pub merge: Option<Merge>,

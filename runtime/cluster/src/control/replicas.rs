@@ -90,9 +90,12 @@ pub struct StoppedReplica {
     /// The reason why that entry could not be applied, or why the replica's data cannot be read. `None` if
     /// the replica only pauses while it is rebuilt.
     pub failure: Option<String>,
+    /// Whether the replica has lost rows. `None` from a server of 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_unreadable: Option<bool>,
 }
 
-/// The start of [`StoppedReplica::failure`] if the replica has lost rows.
+/// The start of [`StoppedReplica::failure`] if the replica has lost rows. A shell of 0.5.0 compares it.
 pub const UNREADABLE: &str = "its data cannot be read";
 
 /// A log entry that could not be applied.

@@ -135,7 +135,10 @@ fn the_json_of_replies_never_changes() {
             r#""expires_at_ms":null,"modified_at_ms":3}}}"#
         ),
     );
-    check(ControlReply::refusal("no"), r#"{"error":{"message":"no","is_outcome_unknown":false}}"#);
+    check(
+        ControlReply::refusal("no"),
+        r#"{"error":{"message":"no","is_outcome_unknown":false,"cause":"other"}}"#,
+    );
 }
 
 #[test]

@@ -68,6 +68,7 @@ fn server() -> NodeStatus {
         replica_problems: Default::default(),
         feed: Default::default(),
         trouble: Some("the disk\nis full".into()),
+        is_disk_full: Some(true),
         merge: None,
         operation: None,
         holder_silent_ms: None,

@@ -192,6 +192,17 @@ pub struct MembershipOperation {
     pub what: String,
 }
 
+impl MembershipOperation {
+    /// Returns whether the lock is a leave to stop servers.
+    pub fn is_leave(&self) -> bool {
+        MembershipOperation::describes_leave(&self.what)
+    }
+
+    pub(crate) fn describes_leave(what: &str) -> bool {
+        what.starts_with(LEAVE_TEXT)
+    }
+}
+
 impl MetaState {
     /// Returns the ring map, or `None` before bootstrap.
     pub fn ring(&self) -> Option<&RingMap> {

@@ -9,7 +9,6 @@ use crate::standby::{FENCED, LOADING, READ_ONLY};
 use crate::{NOT_EVERYWHERE, Refusal};
 
 const UNDECODABLE: &str = "bad bytes in command ";
-const QUOTA_USED: &str = "OOM the namespace ";
 /// The end of the error for a packed structure that a server cannot decode.
 const UNKNOWN_STRUCTURE: &str = "not of this release";
 
@@ -27,11 +26,5 @@ impl Refusal {
             _ if reason.ends_with(UNKNOWN_STRUCTURE) => Refusal::UnknownRequest,
             _ => read_move(reason).map_or(Refusal::Other, Refusal::Moved),
         }
-    }
-
-    /// Like [`Refusal::of`], for a message that quotes the reason, as the errors of a control socket do.
-    pub fn quoted_in(message: &str) -> Refusal {
-        let known = [READ_ONLY, LOADING, FENCED, NOT_EVERYWHERE, DISKS_FULL, QUOTA_USED];
-        Refusal::of(known.into_iter().find(|reason| message.contains(reason)).unwrap_or(message))
     }
 }

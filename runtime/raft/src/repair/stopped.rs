@@ -42,7 +42,13 @@ impl Group {
     /// Returns where and why this replica has stopped, or `None` if it is running.
     pub fn stopped(&self) -> Option<StoppedReplica> {
         let stop = self.machine.stop()?;
-        Some(StoppedReplica { tablet: self.id.tablet()?, index: stop.index, failure: stop.failure })
+        let is_unreadable = Some(stop.failure.is_some() && !stop.is_entry_bad);
+        Some(StoppedReplica {
+            tablet: self.id.tablet()?,
+            index: stop.index,
+            failure: stop.failure,
+            is_unreadable,
+        })
     }
 
     /// Returns the answer for every client request while this replica is stopped. It is `Busy` while another

@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_cluster::control::{Blob, ControlReply, DataRequest, VERSION_WORD};
+use dkc_cluster::control::{Blob, Cause, ControlReply, DataRequest, VERSION_WORD};
 use dkc_kv::codec::{decode_command, encode_reply};
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Value};
@@ -185,6 +185,7 @@ pub(super) fn error_reply(error: DataRequestError) -> ControlReply {
         DataRequestError::Route(error) => ControlReply::Error {
             is_outcome_unknown: error.is_outcome_unknown(),
             is_unreachable: matches!(error, RouteError::Unreachable { .. }),
+            cause: Some(error.refusal().map_or(Cause::Other, Cause::from)),
             message: error.to_string(),
         },
     }

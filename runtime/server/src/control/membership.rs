@@ -87,16 +87,11 @@ impl MetaGroup {
             Ok(MetaReply::Registered { node_id }) => ControlReply::Registered { node_id },
             // This cannot happen here, because only the node port redeems join tokens.
             Ok(MetaReply::Enrolled { .. }) => ControlReply::refusal("a slave was enrolled"),
-            Ok(MetaReply::Refused(reason)) => ControlReply::refusal(reason.to_string()),
-            Err(ProposeError::NotLeader(_)) => ControlReply::Error {
-                message: format!(
-                    "the meta group has had no leader for {} s, so nothing was changed; are most of its \
-                     voters up?",
-                    CHANGE_TIMEOUT.as_secs()
-                ),
-                is_outcome_unknown: false,
-                is_unreachable: true,
-            },
+            Ok(MetaReply::Refused(reason)) => reason.into(),
+            Err(ProposeError::NotLeader(_)) => ControlReply::unreachable(format!(
+                "the meta group has had no leader for {} s, so nothing was changed; are most of its voters up?",
+                CHANGE_TIMEOUT.as_secs()
+            )),
             Err(ProposeError::Unknown) => {
                 ControlReply::unknown("unknown whether the change was applied; see `ring allstatus`")
             }
@@ -110,15 +105,13 @@ impl MetaGroup {
             Ok(None) => return ControlReply::Text(SUCCESS_REPLY.into()),
             Err(answer) => return answer,
         };
-        match self.change_members(None, change).await {
-            ControlReply::Ok => ControlReply::Text(SUCCESS_REPLY.into()),
-            ControlReply::Error { message, is_outcome_unknown, is_unreachable } => ControlReply::Error {
-                message: format!("ERROR: {message}"),
-                is_outcome_unknown,
-                is_unreachable,
-            },
-            other => other,
+        let mut reply = self.change_members(None, change).await;
+        match &mut reply {
+            ControlReply::Ok => return ControlReply::Text(SUCCESS_REPLY.into()),
+            ControlReply::Error { message, .. } => message.insert_str(0, "ERROR: "),
+            _ => {}
         }
+        reply
     }
 
     /// Translates a CHMPX text command into a membership change. Returns `None` if it requires no change.

@@ -123,7 +123,7 @@ impl Handler for ServerControl {
                 ControlRequest::RevokeSlave { uuid, id, by } => {
                     if self.server.bootstrapper().bar(uuid) {
                         // The revocation is not durable, so the shell must repeat it after the bootstrap.
-                        return ControlReply::refusal(MetaRefusal::NotFounded.to_string());
+                        return MetaRefusal::NotFounded.into();
                     }
                     self.server.meta().revoke_slave(uuid, id, by).await
                 }

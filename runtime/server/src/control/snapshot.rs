@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::control::packed::{self, PackedString};
-use dkc_cluster::control::{Blob, ControlReply, ExportedRecord, SnapshotPage};
+use dkc_cluster::control::{Blob, Cause, ControlReply, ExportedRecord, SnapshotPage};
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::salvage::SlotRange;
 use dkc_kv::borrowed::RecordRef;
@@ -36,6 +36,9 @@ impl ServerControl {
                 ring_version: self.server.ring().version(),
                 taken_at_ms: self.server.meta().group().clock.now_ms(),
             },
+            Err(error @ ConsistentSnapshotError::InUse) => {
+                ControlReply::refusal_for(Cause::SnapshotInUse, error.to_string())
+            }
             Err(error) => ControlReply::refusal(error.to_string()),
         }
     }

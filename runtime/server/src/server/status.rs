@@ -94,6 +94,7 @@ impl Server {
         let ring = self.ring.map();
         let tablets_without_leader =
             ring.as_deref().map(|ring| self.without_leader(ring)).unwrap_or_default();
+        let disk_trouble = self.disk.trouble();
         ServerStatus {
             number: self.local.role().number,
             node_id: self.local.id(),
@@ -106,7 +107,8 @@ impl Server {
             tablets_without_leader,
             tolerates: ring.as_deref().map_or(0, |ring| self.fault_tolerance(ring)),
             disk_free_bytes: self.disk.free_bytes().unwrap_or(0),
-            trouble: self.disk.trouble().or_else(|| self.rollback_check.problem()),
+            is_disk_full: Some(disk_trouble.is_some()),
+            trouble: disk_trouble.or_else(|| self.rollback_check.problem()),
             merge: self.meta.state().merge().filter(|_| !is_brief).cloned(),
             operation: self.meta.state().operation().cloned(),
             holder_silent_ms: self.holder_silent_ms(),

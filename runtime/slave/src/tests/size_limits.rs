@@ -3,7 +3,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use dkc_kv::quota::NO_SPACE;
+use dkc_kv::quota::QUOTA_USED;
 
 use super::binary::{self, END, NOOP, packet};
 use super::differential::{Memcached, answers};
@@ -72,7 +72,7 @@ async fn a_full_namespace_answers_like_a_full_memcached() {
     let refuses = is_full.clone();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| match &request.command {
         Command::Write(write) if refuses.load(Ordering::SeqCst) && !write.only_frees() => {
-            Act::Answer(Answer::Refused(format!("{NO_SPACE}the namespace has used its quota")))
+            Act::Answer(Answer::Refused(format!("{QUOTA_USED}n has used its quota")))
         }
         _ => store.carry_out(request, tablet),
     };

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use dkc_archive::BackupLocation;
 use dkc_base::ids::ClusterName;
-use dkc_cluster::control::Cause;
 use dkc_platform::clock::now_ms;
 use dkc_platform::retry::Retry;
 use serde::Deserialize;
@@ -42,6 +41,7 @@ pub(crate) struct Trial<'a> {
 /// The fields of `CommandError::json` that explain a failure.
 #[derive(Deserialize)]
 struct LoggedError {
+    id: String,
     what: String,
     cause: Vec<String>,
 }
@@ -65,7 +65,7 @@ impl Trial<'_> {
             Retry::within(BUSY_LIMIT, BUSY_PAUSE).with_backoff(|pause| (pause * 2).min(BUSY_PAUSE_MAX));
         while let Err(error) = self.attempt(session, units).await {
             // The other backup may be the base of a continuous backup that was just installed.
-            if !error.cause.iter().any(|cause| Cause::quoted_in(cause) == Cause::SnapshotInUse) {
+            if error.code != &codes::BACKUP_RUNS {
                 return Err(error);
             }
             session.ui.say(&format!("waiting for another backup of {} to end", self.cluster));
@@ -110,7 +110,9 @@ impl Trial<'_> {
             self.advice(units)
         };
         let again = remedy::repeat("fix the cause, then run the command again");
-        let error = CommandError::new(&codes::SCHEDULE, message).causes(causes).now(state);
+        let is_busy = logged_error(&messages).is_some_and(|it| it.id == codes::BACKUP_RUNS.to_string());
+        let code = if is_busy { &codes::BACKUP_RUNS } else { &codes::SCHEDULE };
+        let error = CommandError::new(code, message).causes(causes).now(state);
         Err(error.next(advice).also(again))
     }
 
@@ -142,12 +144,15 @@ impl Trial<'_> {
     }
 }
 
+fn logged_error(messages: &str) -> Option<LoggedError> {
+    messages.lines().rev().find_map(|line| serde_json::from_str(line).ok())
+}
+
 /// Returns `None` if the backup has succeeded. systemd's verdict is not enough, because it also reports
 /// success for a service that it has skipped.
 fn failure_causes(outcome: Result<(), CommandError>, messages: &str) -> Option<Vec<String>> {
-    let logged = messages.lines().rev().find_map(|line| serde_json::from_str::<LoggedError>(line).ok());
     let last = messages.lines().next_back();
-    let (what, mut causes) = match (logged, outcome) {
+    let (what, mut causes) = match (logged_error(messages), outcome) {
         (_, Ok(())) if last == Some(SUCCEEDED) => return None,
         (Some(error), _) => return Some([vec![error.what], error.cause].concat()),
         (None, Err(error)) => (error.what, error.cause),

@@ -373,7 +373,7 @@ impl Servers<'_> {
         let mut last = "none of its servers is reachable".to_owned();
         for endpoint in self.endpoints {
             match self.request(endpoint, request, limit).await {
-                Ok(ControlReply::Error { message, .. }) => return Err(StepError::Refused(message)),
+                Ok(reply @ ControlReply::Error { .. }) => return Err(unexpected_reply("a request", &reply)),
                 Ok(reply) => return Ok(reply),
                 Err(error) => last = error.to_string(),
             }
@@ -584,8 +584,10 @@ pub(super) fn parse_location(text: &str) -> Result<BackupLocation, StepError> {
 }
 
 pub(super) fn unexpected_reply(to: &str, reply: &ControlReply) -> StepError {
-    match reply {
-        ControlReply::Error { message, .. } => StepError::Refused(message.clone()),
+    match (reply, reply.cause()) {
+        (ControlReply::Error { message, .. }, Some(cause)) => {
+            StepError::Server { cause, message: message.clone() }
+        }
         _ => StepError::Refused(format!("unexpected reply to {to}")),
     }
 }

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, DataRequest};
 use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_inventory::planning::Endpoint;
-use dkc_kv::{Command, Expiry, Key, Read, Refusal, Reply, StoreMode, Write};
+use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
 use dkc_platform::retry::Retry;
 
 use super::host::{StepError, pause};
@@ -84,7 +84,7 @@ impl Servers<'_> {
                     }
                     ControlReply::Data(reply) => return Err(format!("a key was answered with {reply:?}")),
                     // This refusal comes from the tablet's leader, so the server has reached it.
-                    ControlReply::Error { message, .. } if is_refused_by_role(&message) => break,
+                    reply if reply.cause() == Some(Cause::NotPrimary) => break,
                     ControlReply::Error { message, .. } => return Err(message),
                     other => return Err(format!("unexpected reply to a data request: {other:?}")),
                 }
@@ -92,11 +92,6 @@ impl Servers<'_> {
         }
         Ok(())
     }
-}
-
-/// Returns whether this is the refusal of a standby or a fenced cluster.
-fn is_refused_by_role(message: &str) -> bool {
-    matches!(Refusal::quoted_in(message), Refusal::ReadOnly | Refusal::Loading | Refusal::Fenced)
 }
 
 /// Returns one key for each tablet, or for at most [`KEYS_MAX`] evenly spaced tablets.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{HostAddress, NodeId, NodeUuid};
 use dkc_cluster::config::layout;
-use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus};
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{Author, ServiceManager};
 use dkc_inventory::planning::{HostAction, Plan, PlanRefusals, Step};
@@ -67,6 +67,9 @@ pub(crate) enum StepError {
     OtherProgram { subject: String, own: String, wanted: String },
     #[error("{0}")]
     Refused(String),
+    /// A server has refused a request.
+    #[error("{message}")]
+    Server { cause: Cause, message: String },
     /// A node did not start or become ready. The error carries its last log lines and the log's location.
     #[error("{reason}")]
     NotReady { reason: String, log_tail: Vec<String>, log_place: String },

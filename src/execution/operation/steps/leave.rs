@@ -142,9 +142,7 @@ mod tests {
 
     #[test]
     fn a_server_that_finds_no_meta_leader_does_not_deny_the_leave() {
-        let flagged =
-            ControlReply::Error { message: "no".into(), is_outcome_unknown: false, is_unreachable: true };
-        for reply in [flagged, ControlReply::unknown("late")] {
+        for reply in [ControlReply::unreachable("no"), ControlReply::unknown("late")] {
             assert_eq!(LeaveAnswer::decided_in(reply), None);
         }
         let decided = [ControlReply::Ok, ControlReply::refusal("held")].map(LeaveAnswer::decided_in);

@@ -9,9 +9,8 @@ use dkc_archive::live::{
 };
 use dkc_archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, SnapshotPage};
+use dkc_cluster::control::{Blob, Cause, ControlReply, ControlRequest, ExportedRecord, SnapshotPage};
 use dkc_inventory::planning::LiveRestoration;
-use dkc_kv::Refusal;
 
 use super::StepError;
 use super::backup::{PAGE_TIMEOUT, parse_location, planned_backup, unexpected_reply};
@@ -127,9 +126,7 @@ impl Servers<'_> {
         let store_all =
             async || Replacer::new(self, wanted, &versions).run(self.batches(&backup, wanted).await?).await;
         let changed = match store_all().await {
-            Err(StepError::Refused(reason))
-                if backup.manifest.is_undo && Refusal::quoted_in(&reason) == Refusal::QuotaUsed =>
-            {
+            Err(StepError::Server { cause: Cause::QuotaUsed, .. }) if backup.manifest.is_undo => {
                 let mut deleted = NamedKeys::default();
                 let second_pass = async {
                     self.make_room(&backup, wanted, &versions, &mut deleted).await?;
@@ -137,7 +134,7 @@ impl Servers<'_> {
                 };
                 let outcome = second_pass.await;
                 outcome.map_err(|error| match error {
-                    StepError::Refused(reason) => {
+                    StepError::Refused(reason) | StepError::Server { message: reason, .. } => {
                         StepError::Refused(deleted.explain(&reason, &backup.manifest.name))
                     }
                     other => other,

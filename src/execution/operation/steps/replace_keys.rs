@@ -7,7 +7,7 @@ use dkc_archive::live::{Batches, delete_at, execution, is_applied, size_in, stor
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord};
 use dkc_inventory::planning::LiveRestoration;
-use dkc_kv::Command;
+use dkc_kv::{Command, Refusal};
 use dkc_platform::retry::Retry;
 
 use super::StepError;
@@ -145,7 +145,9 @@ impl<'s, 'a> Replacer<'s, 'a> {
                     Err(reason) => refusal = Some(reason),
                 }
             }
-            refusal.map_or(Ok(()), |reason| Err(StepError::Refused(reason)))?;
+            if let Some(message) = refusal {
+                return Err(StepError::Server { cause: Refusal::of(&message).into(), message });
+            }
             left.retain(|place| keys[*place].state.is_saved());
         }
         // A key may already have the backup's value, as after a write whose reply was lost.

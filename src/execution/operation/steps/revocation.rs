@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeUuid};
 use dkc_base::ordering::Gather;
-use dkc_cluster::control::{ControlReply, ControlRequest, MetaView};
-use dkc_cluster::meta::MetaRefusal;
+use dkc_cluster::control::{Cause, ControlReply, ControlRequest, MetaView};
 use dkc_inventory::planning::{Action, ClusterAction, Endpoint, Plan};
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
@@ -24,7 +23,7 @@ use crate::local::authority::{save_revocations, saved_revocations};
 
 /// How long to wait for a server that answers but lags behind the meta group. It allows for an election.
 const APPLIED_TIMEOUT: Duration = Duration::from_secs(10);
-/// A server before 0.4.0 replies only after it has waited for a leader of the meta group.
+/// A server that has a ring already replies only after it has waited for a leader of the meta group.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The most servers that a warning names.
@@ -132,14 +131,14 @@ impl Servers<'_> {
     /// Sends the saved revocations to the server that is about to bootstrap the cluster. It cannot store them
     /// yet, but it makes all servers refuse these slaves from the start.
     pub(super) async fn announce_revocations(&self, cluster: &ClusterName) -> Result<(), StepError> {
-        let not_founded = ControlReply::refusal(MetaRefusal::NotFounded.to_string());
         for (uuid, slave) in saved_revocations(self.authority_dir, cluster)? {
             if self.interrupt.count() > 1 {
                 return Err(StepError::Interrupted);
             }
             let request = ControlRequest::RevokeSlave { uuid, id: slave.id, by: slave.by };
             // Any other reply means that the ring exists already.
-            if self.request(&self.endpoints[0], &request, ANNOUNCE_TIMEOUT).await? != not_founded {
+            let reply = self.request(&self.endpoints[0], &request, ANNOUNCE_TIMEOUT).await?;
+            if reply.cause() != Some(Cause::NotFounded) {
                 break;
             }
         }

@@ -50,12 +50,14 @@ impl Proposal {
     pub(crate) fn of(reply: Result<ControlReply, WorldError>) -> Proposal {
         let cause = reply.as_ref().ok().and_then(ControlReply::cause);
         match reply {
-            Ok(ControlReply::Error { message, is_outcome_unknown: may_apply, .. }) => match cause {
-                Some(Cause::NoLeader) => Proposal::NoLeader { message, may_apply },
-                _ if may_apply => Proposal::Unknown(message),
-                Some(Cause::LeaveHeld) => Proposal::LeaveHeld(message),
-                _ => Proposal::Refused(message),
-            },
+            Ok(ControlReply::Error { message, is_outcome_unknown: may_apply, is_unreachable, .. }) => {
+                match cause {
+                    _ if is_unreachable => Proposal::NoLeader { message, may_apply },
+                    _ if may_apply => Proposal::Unknown(message),
+                    Some(Cause::LeaveHeld) => Proposal::LeaveHeld(message),
+                    _ => Proposal::Refused(message),
+                }
+            }
             Ok(_) => Proposal::Applied,
             Err(error) => Proposal::Unknown(error.to_string()),
         }

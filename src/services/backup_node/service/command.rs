@@ -4,7 +4,6 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
-use dkc_cluster::control::Cause;
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Command;
@@ -31,10 +30,6 @@ impl Failure {
 
     pub(crate) fn is(&self, code: &Code) -> bool {
         self.id == code.to_string()
-    }
-
-    pub(crate) fn has_cause(&self, wanted: &Cause) -> bool {
-        self.cause.iter().any(|cause| Cause::quoted_in(cause) == *wanted)
     }
 
     /// Returns the error as one short line.

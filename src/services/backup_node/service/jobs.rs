@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dkc_archive::seal;
 use dkc_cluster::backup_node::{NODE_DIR_VARIABLE, SERVICE_ARGUMENT};
-use dkc_cluster::control::Cause;
 use dkc_inventory::calendar;
 use dkc_platform::clock::now_ms;
 use dkc_platform::durable_file::create_private_directory;
@@ -115,7 +114,7 @@ async fn back_up(node: &Node, is_full: bool) -> Result<Outcome, Failure> {
     command.args((!is_full).then_some("--incremental"));
     let outcome = match command::run(node, command, Some("backup create"), Duration::MAX).await {
         Ok(_) => Outcome::Done(Some(name)),
-        Err(failure) if failure.has_cause(&Cause::SnapshotInUse) => return Ok(Outcome::Postponed),
+        Err(failure) if failure.is(&codes::BACKUP_RUNS) => return Ok(Outcome::Postponed),
         // The last attempt has finished just before a crash, or has left files that cannot be replaced.
         Err(failure) if failure.is(&codes::BACKUP_EXISTS) => Outcome::Postponed,
         Err(failure) => return Err(failure),
