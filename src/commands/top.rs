@@ -109,7 +109,7 @@ impl WatchedCluster {
             CommandError::new(&codes::UNKNOWN_CLUSTER, text)
         })?;
         self.problems.lock().clone_from(&diagnosis.problems);
-        let mut sample = ClusterSample::of_diagnosis(&inventory, &observed, &self.name, diagnosis, at_ms);
+        let mut sample = ClusterSample::of(&inventory, &observed, &self.name, diagnosis, at_ms);
         sample.slaves.extend(joined_slaves(&inventory, &observed, &self.name).into_iter().map(joined_report));
         sample.slaves.order_by_key(|slave| slave.id);
         if session.brief_screen().is_some() && !sample.cluster.what.is_empty() {

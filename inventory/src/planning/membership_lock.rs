@@ -68,16 +68,6 @@ impl RingFacts<'_> {
     }
 }
 
-/// Describes the operation that holds the ring's lock in one line, or returns `None` if the lock is free. For
-/// an abandoned operation, the line also says how to continue or abort it.
-pub fn operation_words(facts: &RingFacts<'_>, cluster: &ClusterName) -> Option<String> {
-    let MembershipOperation { holder, what, .. } = facts.view.operation.as_ref()?;
-    Some(match facts.abandoned_operation(cluster) {
-        Some((description, advice)) => format!("{description} → {advice}"),
-        None => format!("{holder}: {what}"),
-    })
-}
-
 impl RingFacts<'_> {
     /// Returns a description and advice if the operation that holds the ring's lock is abandoned.
     pub(crate) fn abandoned_operation(&self, cluster: &ClusterName) -> Option<(String, String)> {

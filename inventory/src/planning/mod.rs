@@ -122,7 +122,7 @@ pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join};
 pub use launch::{LaunchRequest, launch};
 pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance, refuse_own_machine};
-pub use membership_lock::{HolderState, MembershipChange, operation_words};
+pub use membership_lock::{HolderState, MembershipChange};
 pub use membership_resume::as_begun;
 pub use nothing_to_do::Evidence;
 pub(crate) use ownership::ownership_refusal;

@@ -6,7 +6,7 @@ use dkc_inventory::check::{self, Grade};
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState, ServiceManager};
-use dkc_inventory::status::{ClusterReport, SlaveReport, State};
+use dkc_inventory::status::{ClusterReport, State};
 
 use crate::lab::{self, three_servers};
 
@@ -279,7 +279,7 @@ fn a_slave_that_cannot_reach_a_server_is_reported() {
         let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
         let found = findings.into_iter().find(|finding| finding.topic == "slave");
         assert_eq!(found.map(|found| found.what), want.map(|want| format!("c0-slave0: {want}")));
-        let report = SlaveReport::all(&inventory, &observed, &[id]).remove(0);
+        let report = lab::slave_report(&inventory, &observed, id);
         let state = if want.is_some() { State::Degraded } else { State::Running };
         assert_eq!((report.status, report.why.as_deref()), (state, want));
     };

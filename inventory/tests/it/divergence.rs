@@ -35,7 +35,7 @@ fn write_from(stage: &mut Stage, other: &Inventory, node: &NodeName) {
 }
 
 fn problems(stage: &Stage) -> Vec<String> {
-    let all = troubles::troubles_of(&stage.inventory, &stage.observed, &c0()).into_iter();
+    let all = lab::problems_of(&stage.inventory, &stage.observed, &c0()).into_iter();
     all.map(|it| format!("{} {} → {}", it.subject, it.what, it.advice.unwrap_or_default())).collect()
 }
 

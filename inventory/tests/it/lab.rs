@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ids::ClusterName;
 use dkc_base::ids::{HostAddress, MemberNo, NodeId, RingVersion, SlaveId};
 use dkc_cluster::control::{MemberView, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
 use dkc_cluster::ring;
@@ -13,6 +14,8 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, ObservedState, RunState, ServiceManager, Silence};
 use dkc_inventory::planning::{AuthorityView, DeployRequest, Operation, PlanRefusals, Program, Target};
 use dkc_inventory::render::UnitHost;
+use dkc_inventory::status::{Diagnosis, SlaveReport};
+use dkc_inventory::troubles::{Details, Problem};
 use uuid::Uuid;
 
 pub const PROGRAM: &str = "0123456789abcdef";
@@ -149,7 +152,7 @@ pub fn operation(command: &str) -> Operation {
 
 /// Returns the certificate authority of `c0`. A symbolic deploy writes the text `anchors` to the hosts as its
 /// trust anchors.
-pub fn authorities() -> BTreeMap<dkc_base::ids::ClusterName, AuthorityView> {
+pub fn authorities() -> BTreeMap<ClusterName, AuthorityView> {
     [("c0".parse().unwrap(), authority())].into()
 }
 
@@ -303,4 +306,18 @@ pub fn refused<T: std::fmt::Debug>(result: Result<T, PlanRefusals>) -> String {
 
 pub fn unit_host((manager, is_in_sandbox): (ServiceManager, bool)) -> UnitHost {
     UnitHost { manager, is_in_sandbox, has_selinux: false }
+}
+
+/// Diagnoses a cluster whose nodes have reported nothing besides their status.
+pub fn diagnosis(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Diagnosis {
+    Diagnosis::of(inventory, observed, &Details::default(), cluster).expect("it is registered")
+}
+
+pub fn problems_of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Vec<Problem> {
+    diagnosis(inventory, observed, cluster).problems
+}
+
+pub fn slave_report(inventory: &Inventory, observed: &ObservedState, id: SlaveId) -> SlaveReport {
+    let reports = diagnosis(inventory, observed, &inventory.slaves[&id].cluster).slaves;
+    reports.into_iter().find(|report| report.id == id).expect("it has a report")
 }

@@ -13,7 +13,7 @@ use dkc_inventory::model::{Inventory, NodeName, Slave};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::planning::{self, HostAction, Plan, RestartRequest};
 use dkc_inventory::ring_facts::RingFacts;
-use dkc_inventory::status::{ClusterReport, InstanceReport, SlaveReport, State};
+use dkc_inventory::status::{ClusterReport, InstanceReport, State};
 use dkc_inventory::{edit, render};
 
 use crate::lab;
@@ -164,7 +164,7 @@ fn each_of_a_thousand_servers_and_a_thousand_slaves_has_its_report() {
     other_nodes.extend(
         nodes.iter().filter(|node| !node.is_server()).map(|node| (node.clone(), NodeView::default())),
     );
-    let slaves = SlaveReport::all(&inventory, &observed, &ids);
+    let slaves = lab::diagnosis(&inventory, &observed, &name).slaves;
     assert!(slaves.iter().map(|slave| slave.id).eq(ids));
     assert!(slaves.iter().all(|slave| slave.troubles[0].what == "is not installed"));
     let instances = InstanceReport::all(&inventory, &observed, &nodes);
@@ -264,7 +264,13 @@ fn among_many_servers_the_one_that_is_down_is_listed_first() {
         (6, "  NG  No.29 server-29:8020", "  OK  99 of 100 servers")
     );
     let mut live = ClusterMonitor::default();
-    live.take(ClusterSample::of(&inventory, &observed, &name, 0).unwrap());
+    live.take(ClusterSample::of(
+        &inventory,
+        &observed,
+        &name,
+        lab::diagnosis(&inventory, &observed, &name),
+        0,
+    ));
     let first = Vec::from_iter(live.picture.unwrap().servers.iter().take(2).map(|server| server.number.0));
     assert_eq!(first, [29, 0]);
 }

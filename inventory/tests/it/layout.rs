@@ -7,7 +7,7 @@ use dkc_cluster::layout::{LayoutChange, LayoutRecord, Link, Phase};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::layout::{MoveSurvey, NamespaceMove, move_of};
 use dkc_inventory::planning::{Plan, PlanRefusals};
-use dkc_inventory::troubles::{layout_notices, unlinked_notices};
+use dkc_inventory::troubles::{Details, Problem, problems_of};
 use dkc_inventory::twins::MovedNamespace;
 
 use crate::change_members::Stage;
@@ -133,6 +133,14 @@ fn only_the_serving_name_keeps_its_quota_and_pair_after_a_switch_or_an_abort() {
     }
 }
 
+/// Returns the problems that this record adds to those of a running cluster.
+fn layout_notices(inventory: &Inventory, record: &LayoutRecord) -> Vec<Problem> {
+    let observed = Stage::three().observed;
+    let details = Details { layouts: [(c0(), record.clone())].into(), ..Details::default() };
+    let others = lab::problems_of(inventory, &observed, &c0());
+    problems_of(inventory, &observed, &details, &c0()).into_iter().filter(|it| !others.contains(it)).collect()
+}
+
 #[test]
 fn status_names_a_stuck_move_and_an_inventory_that_has_missed_a_switch() {
     let (mut inventory, MovedNamespace { from, to }) = (lab::three_servers(), spreading());
@@ -149,16 +157,15 @@ fn status_names_a_stuck_move_and_an_inventory_that_has_missed_a_switch() {
         pause_ms: None,
     };
     let stuck = LayoutRecord { change: Some(change), ..LayoutRecord::default() };
-    let notice = layout_notices(&inventory, &c0(), &stuck).remove(0);
+    let notice = layout_notices(&inventory, &stuck).remove(0);
     assert_eq!(notice.what, "is moving {app} to app: copying, 5 of about 9 keys; a disk is full");
     assert!(notice.advice.unwrap().ends_with("modify namespace '{app}' -n c0 --abort"));
 
     let done = LayoutRecord { links, ..LayoutRecord::default() };
-    assert_eq!(layout_notices(&inventory, &c0(), &done)[0].advice, Some(spreading().command(&c0())));
+    assert_eq!(layout_notices(&inventory, &done)[0].advice, Some(spreading().command(&c0())));
     inventory.record_move(&c0(), &spreading());
-    assert!(layout_notices(&inventory, &c0(), &done).is_empty());
-    assert!(unlinked_notices(&inventory, &c0(), &done).is_empty());
-    let notice = unlinked_notices(&inventory, &c0(), &LayoutRecord::default()).remove(0);
+    assert!(layout_notices(&inventory, &done).is_empty());
+    let notice = layout_notices(&inventory, &LayoutRecord::default()).remove(0);
     assert_eq!(notice.what, "does not forward {app} to app, so the two names have separate keys");
 }
 

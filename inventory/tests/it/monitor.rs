@@ -28,7 +28,8 @@ fn edit_status(
 }
 
 fn sample(inventory: &Inventory, observed: &ObservedState, at_ms: u64) -> ClusterSample {
-    ClusterSample::of(inventory, observed, &"c0".parse().unwrap(), at_ms).expect("it is registered")
+    let name = "c0".parse().unwrap();
+    ClusterSample::of(inventory, observed, &name, lab::diagnosis(inventory, observed, &name), at_ms)
 }
 
 fn tablet(leader: u64, term: u64) -> TabletStatus {

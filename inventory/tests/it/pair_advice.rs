@@ -19,8 +19,8 @@ use dkc_inventory::observed::{ObservedState, RunState};
 use dkc_inventory::planning::{
     self, ClusterAction, Plan, PlanRefusals, StandbyRequest, UpgradeRequest, UpgradeTarget,
 };
-use dkc_inventory::status::{SlaveReport, State};
-use dkc_inventory::troubles::{Details, Kind, problems_of, troubles_of};
+use dkc_inventory::status::State;
+use dkc_inventory::troubles::{Details, Kind, problems_of};
 use uuid::Uuid;
 
 use crate::lab;
@@ -238,7 +238,7 @@ impl Pair {
             return stopped.map_or("wait".into(), |side| format!("start cluster -n c{side}"));
         };
         for side in 0..2 {
-            let problems = troubles_of(inventory, &observed, &name(side));
+            let problems = lab::problems_of(inventory, &observed, &name(side));
             for advice_line in problems.iter().filter_map(|problem| problem.advice.as_ref()) {
                 let is_about_pair = advice_line.contains("standby") || advice_line.starts_with("stop");
                 assert!(!is_about_pair || *advice_line == advice, "{self:?}: {advice_line}, but {advice}");
@@ -336,7 +336,7 @@ fn after_a_forced_promotion_the_old_primary_is_started_and_its_slave_is_not_degr
         let view = lab::facts_mut(&mut observed, "h0").nodes.entry(node.clone()).or_default();
         (view.exists, view.run, view.status) = (true, RunState::Running { pid: 100 }, Some(Box::new(status)));
         view.certificate_days = Some(365);
-        SlaveReport::all(&inventory, &observed, &[SlaveId(0)]).remove(0)
+        lab::slave_report(&inventory, &observed, SlaveId(0))
     };
     let report = state(true);
     assert_eq!(report.status, State::Running, "{report:?}");

@@ -13,8 +13,8 @@ use dkc_inventory::check::{self, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, NodeView, ObservedState, RunState, Silence};
 use dkc_inventory::planning;
-use dkc_inventory::status::{ClusterReport, SlaveReport, State};
-use dkc_inventory::troubles::{Severity, troubles_of};
+use dkc_inventory::status::{ClusterReport, State};
+use dkc_inventory::troubles::Severity;
 
 use crate::lab;
 
@@ -90,12 +90,12 @@ fn fail(view: &mut NodeView, message: &str) {
 
 /// Returns one line per problem, in the form `SEVERITY SENTENCE → ADVICE`.
 fn problem_lines(inventory: &Inventory, observed: &ObservedState) -> String {
-    let line = |problem: dkc_inventory::troubles::HealthProblem| {
+    let line = |problem: dkc_inventory::troubles::Problem| {
         let severity = format!("{:?}", problem.severity).to_lowercase();
         let advice = problem.advice.as_ref().map(|advice| format!(" → {advice}")).unwrap_or_default();
         format!("{severity} {}{advice}", problem.sentence())
     };
-    let found = troubles_of(inventory, observed, &"c0".parse().unwrap());
+    let found = lab::problems_of(inventory, observed, &"c0".parse().unwrap());
     found.into_iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
@@ -309,7 +309,7 @@ fn a_missing_or_expired_certificate_is_the_cause_of_a_disconnected_slave() {
         };
         servers.iter_mut().for_each(|link| link.is_connected = is_connected);
         assert_eq!(problem_lines(&inventory, &observed), want);
-        let report = SlaveReport::all(&inventory, &observed, &[SlaveId(0)]).remove(0);
+        let report = lab::slave_report(&inventory, &observed, SlaveId(0));
         assert_eq!((report.status, report.troubles.len()), (State::Degraded, 1));
     };
     let ended = "its certificate has expired: new connections fail → deploy -n c0 --config-only";
@@ -424,7 +424,7 @@ fn check_never_passes_a_node_that_status_reports_as_broken() {
         ]
     );
     assert!(findings.iter().all(|found| !found.advice.iter().any(|advice| advice.starts_with("check"))));
-    let worst = troubles_of(&inventory, &observed, &"c0".parse().unwrap()).remove(0);
+    let worst = lab::problems_of(&inventory, &observed, &"c0".parse().unwrap()).remove(0);
     assert_eq!((worst.severity, worst.subject.as_str()), (Severity::Outage, "slave 0"));
 }
 
@@ -476,7 +476,7 @@ fn a_server_that_uses_more_memory_than_its_budget_and_overhead_is_named() {
     let mut found_at = |used_mib: u64| {
         let status = view(&inventory, &mut observed, &server(1)).status.as_mut().unwrap();
         (status.memory_bytes, status.memory_max_bytes) = (used_mib << 20, 256 << 20);
-        troubles_of(&inventory, &observed, &"c0".parse().unwrap())
+        lab::problems_of(&inventory, &observed, &"c0".parse().unwrap())
     };
     assert_eq!(found_at(320 + replicas), []);
     let [problem] = &found_at(321 + replicas)[..] else { panic!("one trouble is expected") };

@@ -280,7 +280,7 @@ fn a_restart_names_a_quota_that_an_earlier_plan_has_written() {
 #[test]
 fn an_exceeded_quota_is_named_by_status_and_not_by_unrelated_plans() {
     let problems = |stage: &Stage| {
-        let all = troubles::troubles_of(&stage.inventory, &stage.observed, &"c0".parse().unwrap());
+        let all = lab::problems_of(&stage.inventory, &stage.observed, &"c0".parse().unwrap());
         all.into_iter().map(|it| it.what).filter(|text| text.contains("quota")).collect::<Vec<_>>()
     };
     let full = filled("app", Policy::Refuse, 11 * MIB);

@@ -142,7 +142,7 @@ fn modify_and_status_warn_of_a_quota_that_omits_the_braces_of_a_one_slot_namespa
             unset: Vec::new(),
         };
         let edited = edit::modify_cluster(&stage.inventory, &request).unwrap();
-        let problems = dkc_inventory::troubles::troubles_of(&edited.inventory, &stage.observed, &c0);
+        let problems = lab::problems_of(&edited.inventory, &stage.observed, &c0);
         let problem = problems.into_iter().find(|problem| problem.what.contains("quota"));
         (edited, problem.and_then(|problem| problem.advice))
     };

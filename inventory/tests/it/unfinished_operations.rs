@@ -6,8 +6,8 @@ use dkc_cluster::config::layout;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MemberChange};
 use dkc_inventory::model::{NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
-use dkc_inventory::planning::{self, RingSubcommand, operation_words};
-use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::planning::{self, RingSubcommand};
+use dkc_inventory::troubles::Problem;
 use dkc_inventory::{edit, render};
 
 use crate::change_members::Stage;
@@ -46,8 +46,7 @@ fn the_lock_is_taken_over_only_after_a_long_time_without_heartbeats() {
             refused(stage.ring_command(RingSubcommand::AbortMerge, &[], false))
                 .starts_with("Stale: eve@admin3 is running")
         );
-        let facts = RingFacts::of(&stage.inventory, &stage.observed, &name()).unwrap();
-        assert_eq!(operation_words(&facts, &name()).unwrap(), format!("eve@admin3: {OPERATION}"));
+        assert_eq!(reported_operation(&stage), None);
     }
     let mut stage = stage_with_unfinished_grow(Some(240_000));
     let plan = stage.plan(ADDRESS, &[]).unwrap();
@@ -71,9 +70,15 @@ fn another_operation_is_refused_with_advice_to_continue_or_abort_the_unfinished_
     );
     assert_eq!(refusal.problem("shrink").advice, advice);
     assert!(stage.ring_command(RingSubcommand::ServiceOut, &[2], false).is_err());
-    let facts = RingFacts::of(&stage.inventory, &stage.observed, &name()).unwrap();
-    let want = format!("{OPERATION}, started by eve@admin3, silent for 4 min → {}", advice.join("; "));
-    assert_eq!(operation_words(&facts, &name()).unwrap(), want);
+    let problem = reported_operation(&stage).unwrap();
+    assert!(problem.what.ends_with(&format!("{OPERATION}, started by eve@admin3, silent for 4 min")));
+    assert_eq!(problem.advice, Some(advice.join("; ")));
+}
+
+/// Returns the problem that `status` reports about the operation.
+fn reported_operation(stage: &Stage) -> Option<Problem> {
+    let problems = lab::problems_of(&stage.inventory, &stage.observed, &name());
+    problems.into_iter().find(|problem| problem.what.contains(OPERATION))
 }
 
 #[test]

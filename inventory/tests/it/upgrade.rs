@@ -12,7 +12,6 @@ use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::planning::{
     self, Action, ClusterAction, Plan, PlanRefusals, Program, UpgradeRequest, UpgradeTarget,
 };
-use dkc_inventory::troubles::troubles_of;
 
 use crate::change_members::Stage;
 use crate::lab::{self, PROGRAM, operation, refused};
@@ -375,7 +374,7 @@ fn status_advises_an_upgrade_for_a_later_meta_format_and_a_rescue_for_damage() {
     ] {
         let view = view_mut(&inventory, &mut observed, 1);
         (view.status, view.damaged) = (None, Some(error));
-        let problems = troubles_of(&inventory, &observed, &"c0".parse().unwrap());
+        let problems = lab::problems_of(&inventory, &observed, &"c0".parse().unwrap());
         assert!(problems.iter().any(|problem| problem.advice.as_deref() == Some(want)), "{problems:?}");
     }
 }

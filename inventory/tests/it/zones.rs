@@ -80,7 +80,7 @@ fn ring_steps(plan: &Plan) -> Vec<&str> {
 }
 
 fn problems(stage: &Stage) -> String {
-    let all = troubles::troubles_of(&stage.inventory, &stage.observed, &c0()).into_iter();
+    let all = lab::problems_of(&stage.inventory, &stage.observed, &c0()).into_iter();
     all.map(|it| format!("{} → {}\n", it.what, it.advice.unwrap_or_default())).collect()
 }
 

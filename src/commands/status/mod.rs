@@ -180,7 +180,7 @@ struct Reports {
     unknown: Vec<UnknownSlave>,
     /// The clusters that were upgraded or hold their formats, by name.
     rollbacks: BTreeMap<String, RollbackReport>,
-    /// The problems of each cluster and its slaves. Unlike those in the reports, they have kinds and ids.
+    /// The problems of each cluster and its slaves. They are in the order of their severity.
     problems: BTreeMap<ClusterName, Vec<Problem>>,
     details: Details,
     /// Empty without `--long`.
@@ -188,15 +188,13 @@ struct Reports {
 }
 
 impl Reports {
-    /// Returns the problems of `slave`. If it is `None`, returns the problems of the cluster and its servers.
-    fn troubles(&self, cluster: &str, slave: Option<SlaveId>) -> serde_yaml::Value {
+    /// Returns the problems of the cluster, its servers and its backup node.
+    fn troubles(&self, cluster: &str) -> serde_yaml::Value {
         let of_cluster = self.problems.iter().filter(|(name, _)| name.as_str() == cluster);
         let own = of_cluster.flat_map(|(name, all)| {
             all.iter().filter(|problem| match problem.node(name) {
-                Some(NodeName::Slave(_, id)) if self.backup_nodes.iter().all(|it| it.id != id) => {
-                    slave == Some(id)
-                }
-                _ => slave.is_none(),
+                Some(NodeName::Slave(_, id)) => self.backup_nodes.iter().any(|it| it.id == id),
+                _ => true,
             })
         });
         serde_yaml::to_value(Vec::from_iter(own)).unwrap_or_default()
@@ -540,7 +538,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         let numbers =
             servers.flat_map(|(_, item)| &item.servers).map(|item| (item.node_id.0, item.number.0)).gather();
         let mut document = draw::with_leader_numbers(draw::document(cluster, args.long), &numbers);
-        document["troubles"] = reports.troubles(&cluster.name, None);
+        document["troubles"] = reports.troubles(&cluster.name);
         if let Some(rollback) = reports.rollbacks.get(&cluster.name) {
             document["rollback"] = serde_yaml::to_value(rollback).unwrap_or_default();
         }
@@ -566,7 +564,6 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
     listing.rows.extend(listed(slaves, "slaves", draw::is_normal));
     for slave in &reports.slaves {
         let mut document = draw::document(slave, args.long);
-        document["troubles"] = reports.troubles(&slave.cluster, Some(slave.id));
         let node = slave.cluster.parse().ok().map(|name| NodeName::Slave(name, slave.id));
         reports.workers.add_to(&mut document, node);
         listing.documents.push(document.into());

@@ -110,7 +110,7 @@ impl Watch {
         );
         let diagnosis = Diagnosis::of(inventory, &observed, &details, name)?;
         let problems = diagnosis.problems.clone();
-        let sample = ClusterSample::of_diagnosis(inventory, &observed, name, diagnosis, at_ms);
+        let sample = ClusterSample::of(inventory, &observed, name, diagnosis, at_ms);
         let (summary, tolerates) = (sample.cluster.verdict(), sample.cluster.tolerates);
         self.live.take(sample);
         let dashboard = self.live.picture.as_ref()?;

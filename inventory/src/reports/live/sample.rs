@@ -27,19 +27,8 @@ pub struct ClusterSample {
 }
 
 impl ClusterSample {
-    /// Builds a sample from an observation. Returns `None` if the cluster is not registered.
-    pub fn of(
-        inventory: &Inventory,
-        observed: &ObservedState,
-        name: &ClusterName,
-        at_ms: u64,
-    ) -> Option<ClusterSample> {
-        let diagnosis = Diagnosis::of(inventory, observed, &Details::default(), name)?;
-        Some(ClusterSample::of_diagnosis(inventory, observed, name, diagnosis, at_ms))
-    }
-
     /// Builds a sample from an observation and the diagnosis of the cluster `name`.
-    pub fn of_diagnosis(
+    pub fn of(
         inventory: &Inventory,
         observed: &ObservedState,
         name: &ClusterName,

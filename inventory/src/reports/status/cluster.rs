@@ -13,7 +13,7 @@ use crate::facts::liveness::ClusterLiveness;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::{RingFacts, leaderless};
 use crate::reports::condition::{NodeCondition, State};
-use crate::reports::troubles::{HealthProblem, Severity, troubles_of};
+use crate::reports::troubles::{Details, Problem, Severity, problems_of};
 use crate::wanted::model::{Inventory, NodeName, Server};
 
 /// The status of a cluster, as shown by `status cluster`.
@@ -30,7 +30,7 @@ pub struct ClusterReport {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub what: String,
     /// The problems of the cluster and its servers, with advice, worst first.
-    pub troubles: Vec<HealthProblem>,
+    pub troubles: Vec<Problem>,
     /// The newest ring version that a server knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ring_version: Option<u64>,
@@ -89,14 +89,15 @@ pub struct ServerReport {
 impl ClusterReport {
     /// Builds a cluster's report. Returns `None` if the cluster is not registered.
     pub fn of(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<ClusterReport> {
-        ClusterReport::with_problems(inventory, observed, name, troubles_of(inventory, observed, name))
+        let problems = problems_of(inventory, observed, &Details::default(), name);
+        ClusterReport::with_problems(inventory, observed, name, problems)
     }
 
     pub(super) fn with_problems(
         inventory: &Inventory,
         observed: &ObservedState,
         name: &ClusterName,
-        mut problems: Vec<HealthProblem>,
+        mut problems: Vec<Problem>,
     ) -> Option<ClusterReport> {
         let mut server = member_reports(inventory, observed, name)?;
         let bootstrapped: Vec<(u64, &ServerStatus)> =
@@ -317,7 +318,7 @@ impl ServerReport {
 fn assess_state(
     servers: &[ServerReport],
     newest_status: Option<&ServerStatus>,
-    problems: &[HealthProblem],
+    problems: &[Problem],
 ) -> (State, Option<String>) {
     let count = |state: State| servers.iter().filter(|server| server.status == state).count();
     let total = servers.len();

@@ -8,7 +8,7 @@ use super::{ClusterReport, SlaveReport};
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::reports::condition::State;
-use crate::reports::troubles::{Details, Kind, Problem, problems_of, without_kinds};
+use crate::reports::troubles::{Details, Kind, Problem, problems_of};
 use crate::wanted::model::{Inventory, NodeName};
 
 /// The health of one cluster.
@@ -31,8 +31,7 @@ impl Diagnosis {
         name: &ClusterName,
     ) -> Option<Diagnosis> {
         let problems = problems_of(inventory, observed, details, name);
-        let cluster =
-            ClusterReport::with_problems(inventory, observed, name, without_kinds(problems.clone()))?;
+        let cluster = ClusterReport::with_problems(inventory, observed, name, problems.clone())?;
         let mut by_slave: BTreeMap<SlaveId, Vec<Problem>> = BTreeMap::new();
         for problem in &problems {
             if let Some(NodeName::Slave(_, id)) = problem.node(name) {
@@ -43,7 +42,7 @@ impl Diagnosis {
         let report = |id: SlaveId| {
             let own = by_slave.remove(&id).unwrap_or_default();
             let failure = backup_failure(details, id, &own, &problems);
-            let mut report = SlaveReport::new(inventory, observed, id, without_kinds(own), ring.as_ref())?;
+            let mut report = SlaveReport::new(inventory, observed, id, own, ring.as_ref())?;
             if let Some((state, why)) = failure.filter(|_| report.status == State::Running) {
                 (report.status, report.why) = (state, Some(why));
             }

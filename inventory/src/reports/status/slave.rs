@@ -10,7 +10,7 @@ use super::is_zero;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::reports::condition::{NodeCondition, State};
-use crate::reports::troubles::{HealthProblem, Severity, link_problem, troubles_of_slaves};
+use crate::reports::troubles::{Problem, Severity, link_problem};
 use crate::wanted::model::{Inventory, NodeName};
 use crate::words::duration::duration;
 
@@ -30,7 +30,7 @@ pub struct SlaveReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// The slave's problems, with advice, worst first.
-    pub troubles: Vec<HealthProblem>,
+    pub troubles: Vec<Problem>,
     /// A warning about something that will need attention, although everything works now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
@@ -43,24 +43,11 @@ pub struct SlaveReport {
 }
 
 impl SlaveReport {
-    /// Returns the reports of `ids`, in the order given. Slaves that are not registered are skipped. The
-    /// servers' answers are combined only once per cluster.
-    pub fn all(inventory: &Inventory, observed: &ObservedState, ids: &[SlaveId]) -> Vec<SlaveReport> {
-        let mut problems = troubles_of_slaves(inventory, observed, ids);
-        let mut rings = BTreeMap::new();
-        let report = |id: &SlaveId| {
-            let cluster = &inventory.slaves.get(id)?.cluster;
-            let ring = rings.entry(cluster).or_insert_with(|| RingFacts::of(inventory, observed, cluster));
-            SlaveReport::new(inventory, observed, *id, problems.remove(id)?, ring.as_ref())
-        };
-        ids.iter().filter_map(report).collect()
-    }
-
     pub(super) fn new(
         inventory: &Inventory,
         observed: &ObservedState,
         id: SlaveId,
-        problems: Vec<HealthProblem>,
+        problems: Vec<Problem>,
         ring: Option<&RingFacts<'_>>,
     ) -> Option<SlaveReport> {
         let entry = inventory.slaves.get(&id)?;

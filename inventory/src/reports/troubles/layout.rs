@@ -22,11 +22,7 @@ pub(super) fn layouts(context: &DiagnosisContext<'_>) -> Vec<Problem> {
 }
 
 /// Returns the notices for the record that a cluster's servers have reported.
-pub(super) fn layout_problems(
-    inventory: &Inventory,
-    cluster: &ClusterName,
-    record: &LayoutRecord,
-) -> Vec<Problem> {
+fn layout_problems(inventory: &Inventory, cluster: &ClusterName, record: &LayoutRecord) -> Vec<Problem> {
     let notice = |kind, message: String| Problem::new(kind, Severity::Notice, "", message);
     if let Some(change) = record.running() {
         let moved = MovedNamespace::from(change);
@@ -56,11 +52,7 @@ pub(super) fn layout_problems(
 }
 
 /// Returns a notice for each move that only the inventory knows. Its two names then have separate keys.
-pub(super) fn unlinked_moves(
-    inventory: &Inventory,
-    cluster: &ClusterName,
-    record: &LayoutRecord,
-) -> Vec<Problem> {
+fn unlinked_moves(inventory: &Inventory, cluster: &ClusterName, record: &LayoutRecord) -> Vec<Problem> {
     let known = inventory.moved_namespaces(cluster).into_iter();
     let unlinked = known.filter(|moved| record.link_of(&moved.from).is_none());
     let notices = unlinked.map(|MovedNamespace { from, to }| {

@@ -30,7 +30,6 @@ mod slave;
 mod slow;
 mod tokens;
 mod unreachable;
-mod without_kinds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,14 +42,10 @@ use dkc_cluster::layout::LayoutRecord;
 pub use kind::Kind;
 pub use node::RESTARTED_LATELY_S;
 pub(crate) use node::renew_command;
-pub(crate) use problem::without_kinds;
-pub use problem::{HealthProblem, Problem, Severity};
+pub use problem::{Problem, Severity};
 pub use screen::screen;
 pub(crate) use slave::link_problem;
 pub(crate) use unreachable::silent_advice;
-pub(crate) use without_kinds::troubles_of_slaves;
-pub use without_kinds::{layout_notices, unlinked_notices};
-pub use without_kinds::{troubles_of, troubles_of_backup_node};
 
 use crate::deployment::divergence;
 use crate::facts::observed::ObservedState;

@@ -25,23 +25,6 @@ pub enum Severity {
     Notice,
 }
 
-/// A [`Problem`] without its kind and id, as the reports hold it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct HealthProblem {
-    /// The problem's effect on applications.
-    pub severity: Severity,
-    /// The affected nodes, such as `No.3`, `slave 0` or `No.3 and No.5`. It is empty for the whole cluster.
-    pub subject: String,
-    /// A description of the problem, including its cause if known.
-    pub what: String,
-    /// How long the problem has lasted, in seconds, if known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since_s: Option<u64>,
-    /// The command to run, or a manual task if no command can fix the problem.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub advice: Option<String>,
-}
-
 /// A problem of a cluster, a node or a link between servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
@@ -104,30 +87,11 @@ impl Problem {
 
     /// Returns the first node that `subject` names, or `None` for a problem of the whole cluster.
     pub fn node(&self, cluster: &ClusterName) -> Option<NodeName> {
-        first_node(&self.subject, cluster)
-    }
-
-    /// Formats the problem without its advice.
-    pub fn sentence(&self) -> String {
-        HealthProblem::from(self.clone()).sentence()
-    }
-}
-
-impl From<Problem> for HealthProblem {
-    fn from(Problem { severity, subject, what, since_s, advice, .. }: Problem) -> HealthProblem {
-        HealthProblem { severity, subject, what, since_s, advice }
-    }
-}
-
-/// Converts problems to the form that the reports hold.
-pub(crate) fn without_kinds(problems: impl IntoIterator<Item = Problem>) -> Vec<HealthProblem> {
-    problems.into_iter().map(HealthProblem::from).collect()
-}
-
-impl HealthProblem {
-    /// Returns the first node that `subject` names, or `None` for a problem of the whole cluster.
-    pub fn node(&self, cluster: &ClusterName) -> Option<NodeName> {
-        first_node(&self.subject, cluster)
+        let mut parts = self.subject.split_whitespace();
+        match (parts.next()?, parts.next()) {
+            ("slave", Some(id)) => Some(NodeName::Slave(cluster.clone(), id.parse().ok()?)),
+            (word, _) => Some(NodeName::Server(cluster.clone(), word.strip_prefix("No.")?.parse().ok()?)),
+        }
     }
 
     /// Formats the problem without its advice, for example as `No.3: refuses writes: its disk is full (0 MiB
@@ -140,13 +104,5 @@ impl HealthProblem {
         } else {
             format!("{}: {}{since}", self.subject, self.what)
         }
-    }
-}
-
-fn first_node(subject: &str, cluster: &ClusterName) -> Option<NodeName> {
-    let mut parts = subject.split_whitespace();
-    match (parts.next()?, parts.next()) {
-        ("slave", Some(id)) => Some(NodeName::Slave(cluster.clone(), id.parse().ok()?)),
-        (word, _) => Some(NodeName::Server(cluster.clone(), word.strip_prefix("No.")?.parse().ok()?)),
     }
 }

@@ -1,7 +1,7 @@
 //! Formats problems for an operator during an incident. They are listed worst first, each with its advice,
 //! and fit on one terminal screen.
 
-use super::{HealthProblem, Severity};
+use super::{Problem, Severity};
 
 /// A terminal's usual width.
 const COLUMNS: usize = 80;
@@ -10,7 +10,7 @@ const LINES_MAX: usize = 12;
 
 /// Formats the verdict, followed by `problems`, which must be sorted worst first. An outage of the whole
 /// cluster is more informative than the verdict, so it replaces the verdict.
-pub fn screen(cluster: &str, headline: &str, problems: &[HealthProblem]) -> String {
+pub fn screen(cluster: &str, headline: &str, problems: &[Problem]) -> String {
     let cluster_problem = problems.first().filter(|first| {
         let is_of_cluster = first.subject.is_empty();
         is_of_cluster && first.severity == Severity::Outage
@@ -42,7 +42,7 @@ pub fn screen(cluster: &str, headline: &str, problems: &[HealthProblem]) -> Stri
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-fn lines_of(problem: &HealthProblem) -> Vec<String> {
+fn lines_of(problem: &Problem) -> Vec<String> {
     let mut lines = wrap(&problem.sentence(), "  ", "    ");
     lines.extend(problem.advice.iter().flat_map(|advice| wrap(advice, "    → ", "      ")));
     lines
@@ -65,12 +65,8 @@ fn wrap(text: &str, first: &str, rest: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Kind, Problem, without_kinds};
+    use super::super::Kind;
     use super::*;
-
-    fn screen(cluster: &str, headline: &str, problems: &[Problem]) -> String {
-        super::screen(cluster, headline, &without_kinds(problems.to_vec()))
-    }
 
     #[test]
     fn lines_fit_the_terminal_and_commands_are_not_wrapped() {

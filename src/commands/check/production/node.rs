@@ -4,7 +4,7 @@ use std::path::Path;
 
 use dkc_cluster::backup_node::{Job, Report};
 use dkc_inventory::backup_node::BackupNode;
-use dkc_inventory::troubles::troubles_of_backup_node;
+use dkc_inventory::troubles::problems_of_backup_node;
 
 use super::item::Item;
 use crate::local::store::BackupTest;
@@ -32,7 +32,7 @@ impl Node {
         };
         // The other jobs have topics of their own.
         let storing = Report { test: Job::default(), webhook: None, heartbeat: None, ..report.clone() };
-        if let Some(problem) = troubles_of_backup_node(cluster, *id, &storing, now_ms).first() {
+        if let Some(problem) = problems_of_backup_node(cluster, *id, &storing, None, now_ms).first() {
             let advice = format!("after you have fixed the cause: {}", self.command(""));
             Item::fail(format!("backup node: {}", problem.what), advice)
         } else if report.backup.succeeded_at_ms.is_none() {
