@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use dkc_archive::libraries::Libraries;
 use dkc_archive::migrate::{
-    self, DatabaseToMigrate, MigrateError, Options, Preview, Report, Settings, Shell, SourceUrl,
+    self, DatabaseToMigrate, MigrateError, Options, Preview, Report, Shell, SourceUrl,
 };
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
@@ -199,17 +199,14 @@ fn loss_warning(keys: &[(Namespace, u64)], is_resuming: bool) -> String {
 }
 
 pub(crate) async fn run(session: &mut Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
-    let client_certificate =
-        args.cert_file.clone().map(|chain| (chain.clone(), args.key_file.clone().unwrap_or(chain)));
-    let (starts_over, keeps_existing) = (args.start_over, args.keep_existing);
-    let with_functions = args.with_functions;
+    let (keeps_existing, with_functions) = (args.keep_existing, args.with_functions);
     let options = options(session, server, args)?;
     check_no_upstream(session, &server.cluster, &options)?;
     check_accepts_writes(server).await?;
-    let job = &Arc::new(Job { options, client_certificate, starts_over, libraries: Mutex::default() });
+    let job = &Arc::new(Job { options, libraries: Mutex::default() });
     if session.settings.dry_run {
         let (mut preview, growth) =
-            run_migration_thread(session, server, job, Pass::DryRun, migrate::dry_run_with_growth).await?;
+            run_migration_thread(session, server, job, Pass::DryRun, migrate::dry_run).await?;
         preview.left_out.extend(load_libraries(session, server, job, with_functions).await);
         show_dry_run(session, &server.cluster, &preview)?;
         admit(session, &server.cluster, &preview.databases, &growth, keeps_existing).await?;
@@ -219,7 +216,7 @@ pub(crate) async fn run(session: &mut Session, server: &mut Server, args: Args) 
     let directory = session.store.dir().join(DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
-    let mut report = run_migration_thread(session, server, job, Pass::Copy, migrate::run_with).await?;
+    let mut report = run_migration_thread(session, server, job, Pass::Copy, migrate::run).await?;
     report.left_out.extend(load_libraries(session, server, job, with_functions).await);
     finish(session, server, report, keeps_existing)
 }
@@ -292,11 +289,9 @@ fn fail_for_causes(causes: Vec<String>) -> Result<(), CommandError> {
         .causes(causes))
 }
 
-/// The owned form of [`Settings`], which can move to the migration's thread.
+/// What the shell shares with the migration's thread.
 struct Job {
     options: Options,
-    client_certificate: Option<(PathBuf, PathBuf)>,
-    starts_over: bool,
     /// The function libraries that the thread has read from the source.
     libraries: Mutex<Libraries>,
 }
@@ -307,17 +302,12 @@ async fn run_migration_thread<T: Send + 'static>(
     server: &mut Server,
     job: &Arc<Job>,
     pass: Pass,
-    work: fn(&Settings<'_>, &dyn Shell) -> Result<T, MigrateError>,
+    work: fn(&Options, &dyn Shell) -> Result<T, MigrateError>,
 ) -> Result<T, CommandError> {
     let (calls, mut called) = mpsc::unbounded_channel();
     let channel = Channel { calls, interrupt: session.interrupt.clone() };
     let (url, libraries, job) = (&job.options.url, &job.libraries, job.clone());
-    let thread = tokio::task::spawn_blocking(move || {
-        let mut settings = Settings::from(&job.options);
-        (settings.client_certificate, settings.starts_over) =
-            (job.client_certificate.clone(), job.starts_over);
-        work(&settings, &channel)
-    });
+    let thread = tokio::task::spawn_blocking(move || work(&job.options, &channel));
     let mut requests = Requests {
         session,
         server,
@@ -639,12 +629,14 @@ fn options(session: &Session, server: &Server, args: Args) -> Result<Options, Co
         sentinel: args.sentinel,
         sentinel_password: args.sentinel_password_file.as_deref().map(read_password_file).transpose()?,
         ca_file: args.ca_file,
+        client_certificate: args.cert_file.map(|chain| (chain.clone(), args.key_file.unwrap_or(chain))),
         namespace: server.namespace.clone(),
         value_max_bytes: server.value_max_bytes,
         idle: args.idle.unwrap_or(IDLE_DEFAULT),
         awaits_clients: args.idle.is_none(),
         scans: args.scan,
         keeps_existing: args.keep_existing,
+        starts_over: args.start_over,
         state_file: session.store.dir().join(DIRECTORY).join(state_name),
     })
 }

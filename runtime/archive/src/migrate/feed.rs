@@ -11,7 +11,7 @@ use dkc_base::ids::NodeAddress;
 use dkc_kv::rdb::file::{SaveFile, SavedKey};
 use dkc_resp::reply::spoken;
 
-use super::interface::{MigrateError, Settings, Shell};
+use super::interface::{MigrateError, Options, Shell};
 use super::link::{Link, READ_BYTES, SILENCE_MAX, refusal};
 use super::spool::{Spool, SpoolReader};
 use super::state::Position;
@@ -52,7 +52,7 @@ impl Feed {
     /// Asks for the stream after `position`, or for a snapshot. [`Feed::sync_kind`] reads the answer.
     pub(crate) fn request(
         address: &NodeAddress,
-        options: &Settings<'_>,
+        options: &Options,
         position: Option<&Position>,
     ) -> Result<Feed, MigrateError> {
         let mut link = Link::open(address, options)?;

@@ -23,6 +23,8 @@ pub struct Options {
     pub sentinel_password: Option<String>,
     /// The file with the trusted CA certificates. With `None`, the system's certificates are trusted.
     pub ca_file: Option<PathBuf>,
+    /// The files with the client's certificate and with its private key.
+    pub client_certificate: Option<(PathBuf, PathBuf)>,
     /// The namespace of the source's database 0, or of the only database that the URL names.
     pub namespace: Namespace,
     pub value_max_bytes: usize,
@@ -34,6 +36,8 @@ pub struct Options {
     pub scans: bool,
     /// Copy only the keys that applications have not yet used in the cluster, once.
     pub keeps_existing: bool,
+    /// Delete the keys that the namespaces have now, even if the source no longer has them.
+    pub starts_over: bool,
     /// The file that records the progress. Commands that wait are buffered in its directory.
     pub state_file: PathBuf,
 }
@@ -46,23 +50,6 @@ impl Options {
             None if database < DATABASES.into() => self.namespace.database(database as u32).ok(),
             None => None,
         }
-    }
-}
-
-/// All settings of one migration. [`Options`] cannot get more fields, because programs construct it.
-#[derive(derive_more::Deref)]
-pub struct Settings<'o> {
-    #[deref(forward)]
-    options: &'o Options,
-    /// The files with the client's certificate and with its private key.
-    pub client_certificate: Option<(PathBuf, PathBuf)>,
-    /// Delete the keys that the namespaces have now, even if the source no longer has them.
-    pub starts_over: bool,
-}
-
-impl<'o> From<&'o Options> for Settings<'o> {
-    fn from(options: &'o Options) -> Settings<'o> {
-        Settings { options, client_certificate: None, starts_over: false }
     }
 }
 

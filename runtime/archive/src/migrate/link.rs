@@ -11,7 +11,7 @@ use dkc_platform::secrets;
 use dkc_resp::reply::{ServerReply, parse};
 use tokio::runtime::{Builder, Runtime};
 
-use super::interface::{MigrateError, Settings};
+use super::interface::{MigrateError, Options};
 
 /// The time for a connection with its TLS handshake, and for each answer of a Sentinel or another peer.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(10);
@@ -64,7 +64,7 @@ pub(crate) fn refusal(address: &NodeAddress, reason: &str) -> MigrateError {
 
 impl Link {
     /// Connects without logging in.
-    pub(crate) fn connect(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
+    pub(crate) fn connect(address: &NodeAddress, options: &Options) -> Result<Link, MigrateError> {
         let tls =
             options.url.has_tls.then(|| client_tls(options)).transpose().map_err(MigrateError::Refused)?;
         let (silence, hint) = match (&tls, &options.client_certificate) {
@@ -89,7 +89,7 @@ impl Link {
     }
 
     /// Connects and logs in.
-    pub(crate) fn open(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
+    pub(crate) fn open(address: &NodeAddress, options: &Options) -> Result<Link, MigrateError> {
         let mut link = Link::connect(address, options)?;
         if let Some(password) = &options.url.password {
             link.log_in(options.url.user.as_deref(), password)?;
@@ -172,7 +172,7 @@ impl Link {
     }
 }
 
-fn client_tls(options: &Settings<'_>) -> Result<ClientTls, String> {
+fn client_tls(options: &Options) -> Result<ClientTls, String> {
     let read = |path: &Path| {
         let text = std::fs::read(path).map(|bytes| dkc_base::saved_text::decode_lossy(&bytes).into_bytes());
         text.map_err(|error| format!("cannot read {}: {error}", secrets::file_name(path)))

@@ -9,7 +9,7 @@ use dkc_base::text::count;
 use super::finished::FinishedMigration;
 use super::health::Health;
 use super::history::History;
-use super::interface::{MigrateError, Settings, Shell};
+use super::interface::{MigrateError, Options, Shell};
 use super::source::Source;
 use super::state::StateFile;
 use super::target::Target;
@@ -24,7 +24,7 @@ const SAMPLE_PAGES_MAX: usize = 64;
 const QUESTIONS_MAX: usize = 3;
 
 pub(crate) struct Migration<'m> {
-    pub options: &'m Settings<'m>,
+    pub options: &'m Options,
     pub shell: &'m dyn Shell,
     pub source: Source,
     pub target: Target<'m>,
@@ -64,7 +64,7 @@ impl Claims {
 
 impl<'m> Migration<'m> {
     pub(crate) fn new(
-        options: &'m Settings<'m>,
+        options: &'m Options,
         shell: &'m dyn Shell,
         source: Source,
         state: &'m mut StateFile,

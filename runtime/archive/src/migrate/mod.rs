@@ -45,10 +45,9 @@ mod verdict;
 use std::time::{Duration, Instant};
 
 pub use address::SourceUrl;
-use dkc_base::ids::Namespace;
 use dkc_inventory::planning::forecast::Growth;
 use dkc_platform::retry::Retry;
-pub use interface::{MigrateError, Options, Report, Settings, Shell};
+pub use interface::{MigrateError, Options, Report, Shell};
 use migration::Migration;
 pub use preflight::Preview;
 use retry::{Attempt, Retries};
@@ -59,35 +58,20 @@ use state::StateFile;
 /// The interval at which a pause checks for an interruption.
 const STOP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Connects to the source, and returns the number of keys that would move into each namespace.
-pub fn preview(options: &Options) -> Result<Vec<(u64, Namespace, u64)>, MigrateError> {
-    let databases = Source::connect(&options.into(), &[])?.databases()?;
-    let moving = |(database, keys)| Some((database, options.namespace_of(database)?, keys));
-    Ok(databases.into_iter().filter_map(moving).collect())
-}
-
-/// Checks everything that the migration needs, and changes nothing.
-pub fn dry_run(options: &Settings<'_>, shell: &dyn Shell) -> Result<Preview, MigrateError> {
-    dry_run_with_growth(options, shell).map(|(preview, _)| preview)
-}
-
-/// Like [`dry_run`], and also returns the growth of the cluster.
-pub fn dry_run_with_growth(
-    options: &Settings<'_>,
-    shell: &dyn Shell,
-) -> Result<(Preview, Growth), MigrateError> {
+/// Checks everything that the migration needs, and changes nothing. Also returns the growth of the cluster.
+pub fn dry_run(options: &Options, shell: &dyn Shell) -> Result<(Preview, Growth), MigrateError> {
     inspect(options, shell, preflight::dry_run)
 }
 
 /// Describes the migration without reading any key.
-pub fn outline(options: &Settings<'_>, shell: &dyn Shell) -> Result<Outline, MigrateError> {
+pub fn outline(options: &Options, shell: &dyn Shell) -> Result<Outline, MigrateError> {
     inspect(options, shell, size::outline)
 }
 
 /// Reads every key of the source, and returns the databases that move and the growth of the cluster.
 /// It starts again after a temporary failure.
 pub fn measure(
-    options: &Settings<'_>,
+    options: &Options,
     shell: &dyn Shell,
 ) -> Result<(Vec<DatabaseToMigrate>, Growth), MigrateError> {
     with_retries(options, shell, StateFile::peek(options)?, size::measure)
@@ -95,7 +79,7 @@ pub fn measure(
 
 /// Connects to the source for work that changes nothing.
 fn inspect<T>(
-    options: &Settings<'_>,
+    options: &Options,
     shell: &dyn Shell,
     work: fn(&mut Migration<'_>) -> Result<T, MigrateError>,
 ) -> Result<T, MigrateError> {
@@ -105,11 +89,6 @@ fn inspect<T>(
 
 /// Runs the migration to its end. It reconnects after temporary failures.
 pub fn run(options: &Options, shell: &dyn Shell) -> Result<Report, MigrateError> {
-    run_with(&options.into(), shell)
-}
-
-/// Like [`run`], with the settings that [`Options`] lacks.
-pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, MigrateError> {
     with_retries(options, shell, StateFile::open(options)?, |migration| {
         let outcome = preflight::check_read_permissions(migration).and_then(|()| {
             if options.keeps_existing {
@@ -126,7 +105,7 @@ pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, Mig
 
 /// Connects to the source, and repeats the work with a new connection after temporary failures.
 fn with_retries<T>(
-    options: &Settings<'_>,
+    options: &Options,
     shell: &dyn Shell,
     mut state: StateFile,
     work: impl Fn(&mut Migration<'_>) -> Result<T, MigrateError>,

@@ -13,7 +13,7 @@ use dkc_resp::reply::ServerReply;
 use dkc_resp::topology::{QUERIED_MAX, Topology, cluster_slot};
 
 use super::health::Health;
-use super::interface::{MigrateError, Settings, SourceKey};
+use super::interface::{MigrateError, Options, SourceKey};
 use super::link::{CONNECT_MAX, Link, refusal};
 use crate::libraries::Libraries;
 
@@ -60,7 +60,7 @@ pub(crate) struct FetchedKey {
 }
 
 /// Asks a server for the primaries. A server that is neither a Sentinel nor in a cluster names itself.
-fn query_topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topology, MigrateError> {
+fn query_topology(address: &NodeAddress, options: &Options) -> Result<Topology, MigrateError> {
     let mut link = Link::connect(address, options)?;
     link.timeout = CONNECT_MAX;
     match (&options.sentinel, &options.sentinel_password, &options.url.password) {
@@ -98,7 +98,7 @@ fn query_topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topol
 
 /// Asks several Sentinels or cluster nodes for the topology, and returns the newest answer. Peers that an
 /// answer lists are asked too. A server that fails does not count towards [`QUERIED_MAX`].
-fn newest_topology(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Topology, MigrateError> {
+fn newest_topology(options: &Options, peers: &[NodeAddress]) -> Result<Topology, MigrateError> {
     let mut waiting: Vec<NodeAddress> = options.url.addresses.iter().chain(peers).cloned().collect();
     let (mut queried, mut views, mut failure) = (Vec::new(), Vec::new(), None);
     while views.len() < QUERIED_MAX && queried.len() < NODES_TRIED_MAX {
@@ -138,7 +138,7 @@ fn newest_topology(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Topo
 
 impl Source {
     /// Connects to all primaries. `peers` are the Sentinels or cluster nodes from an earlier attempt.
-    pub(crate) fn connect(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Source, MigrateError> {
+    pub(crate) fn connect(options: &Options, peers: &[NodeAddress]) -> Result<Source, MigrateError> {
         let Topology { mut primaries, peers, .. } = newest_topology(options, peers)?;
         primaries.order();
         let (mut shards, mut layout) = (Vec::<Shard>::new(), Vec::new());
