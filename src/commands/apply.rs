@@ -123,7 +123,7 @@ pub(super) fn plan_config(
     let operation = operation::begin(session);
     let authorities = authorities_of(session, inventory, clusters.iter())?;
     let request = ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
-    let mut plan = planning::apply_with_replicas(inventory, observed, &request, &new_lock())
+    let mut plan = planning::apply(inventory, observed, &request, &new_lock())
         .map_err(operation::refused("apply config"))?;
     let nodes: Vec<_> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
     plan.verify_if_empty((inventory, observed), &nodes, Evidence::Installed, session.settings.exit_code)

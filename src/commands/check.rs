@@ -158,8 +158,7 @@ pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), Com
     let selected = Vec::from_iter(inventory.clusters.keys().filter(|name| is_selected(name)).cloned());
     let details = operation::details(&session.world, &inventory, &observed, &selected).await;
     let program = deploy::own_program()?;
-    let mut findings =
-        check::check_with_details(&inventory, &observed, &details, &hosts, &program, &is_selected);
+    let mut findings = check::check(&inventory, &observed, &details, &hosts, &program, &is_selected);
     preflight::complete_findings(&session.world, &inventory, &observed, &is_selected, &mut findings).await;
     new.adjust(&mut findings, &observed);
     for finding in unresolved_names(session, &new, &inventory, &observed).await {

@@ -108,8 +108,8 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         without_slaves: args.without_slaves,
         allow_silent: args.allow_silent,
     };
-    let (mut plan, edited) = planning::upgrade_with_parameters(&inventory, &observed, &request, holding)
-        .map_err(operation::refused("upgrade"))?;
+    let (mut plan, edited) =
+        planning::upgrade(&inventory, &observed, &request, holding).map_err(operation::refused("upgrade"))?;
     let mut nodes = inventory.nodes_of(&request.cluster);
     nodes.retain(|node| node.is_server() || !request.without_slaves);
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)

@@ -161,11 +161,6 @@ pub(crate) fn is_written(file: &NodeConfig, view: &NodeView) -> bool {
     wanted.is_ok_and(|wanted| *present == digest(&wanted))
 }
 
-/// Returns the SHA-256 of a `node.yaml` without added parameters, in hex.
-pub fn config_digest(config: &NodeConfig) -> String {
-    digest(&config_text(config))
-}
-
 /// Returns the SHA-256 of `text`, in hex.
 pub fn digest(text: &str) -> String {
     hex::encode(Sha256::digest(text))

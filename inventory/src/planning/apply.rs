@@ -43,15 +43,7 @@ pub struct ApplyRequest {
     pub allow_no_quorum: bool,
 }
 
-/// Plans the reloads and restarts. The plan is empty if every node already uses the wanted configuration.
-pub fn apply(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    request: &ApplyRequest,
-) -> Result<Plan, PlanRefusals> {
-    draft_apply(inventory, observed, request)?.check(inventory, observed)
-}
-
+/// Plans the reloads and restarts. There are none if every node already uses the wanted configuration.
 pub(super) fn draft_apply(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -61,7 +53,7 @@ pub(super) fn draft_apply(
     apply_to(inventory, observed, request, &nodes)
 }
 
-/// Plans the same steps as [`apply`], restricted to `nodes`.
+/// Plans the same steps as [`draft_apply`], restricted to `nodes`.
 pub(super) fn apply_to(
     inventory: &Inventory,
     observed: &ObservedState,

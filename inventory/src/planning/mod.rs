@@ -104,7 +104,7 @@ mod value_limit;
 mod waves;
 
 pub use action::{Action, AuthorityStep, ClusterAction, Endpoint, HostAction, SalvageSource, UNREGISTERED};
-pub use apply::{ApplyRequest, apply};
+pub use apply::ApplyRequest;
 pub use authority::AuthorityView;
 pub(crate) use authority::CERTIFICATE_RENEW_DAYS;
 pub use backup::{BackupRequest, backup};
@@ -133,7 +133,7 @@ pub use recover::{NOTHING_LOST, RecoverRequest, SalvageFindings, check_found, re
 pub use refusal::{PlanRefusals, Refusal};
 pub use relocate::relocate;
 pub use replace::check_replacement;
-pub use replica_count::apply_with_replicas;
+pub use replica_count::apply;
 pub use rescue::{Rescue, RescueRequest, rescue};
 pub use restart::{RestartRequest, restart};
 pub use restoration::{LiveRestoration, NewerSlots, Restoration};
@@ -157,8 +157,8 @@ pub use text::Detail;
 pub use tidy::{fence_removed, remove_leftovers};
 pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
-pub use trial::{Holding, ignores_default_user, upgrade_with_parameters};
-pub use upgrade::{UpgradeRequest, UpgradeTarget, upgrade};
+pub use trial::{Holding, ignores_default_user, upgrade};
+pub use upgrade::{UpgradeRequest, UpgradeTarget};
 pub use upgrade_order::upgrade_order_warning;
 
 use crate::wanted::generation::Generation;

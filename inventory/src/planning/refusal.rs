@@ -86,11 +86,6 @@ impl Refusal {
     pub fn advice(&self) -> Vec<String> {
         self.advice.iter().map(|line| line.text.clone()).collect()
     }
-
-    /// Returns the lines of [`Refusal::advice`] with their remedies.
-    pub fn advice_with_remedies(&self) -> &[Advice] {
-        &self.advice
-    }
 }
 
 fn silent_advice(host: &HostAddress, kind: Silence) -> Vec<String> {

@@ -29,8 +29,8 @@ use crate::words::error_ids;
 /// The failures that the meta group survives with three voters, which is the least that it has.
 const META_FAULT_TOLERANCE: u32 = 1;
 
-/// Plans `apply config`: the steps of [`super::apply()`], and then the changes of zones and replicas.
-pub fn apply_with_replicas(
+/// Plans `apply config`: the reloads and restarts, and then the changes of zones and replicas.
+pub fn apply(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &ApplyRequest,

@@ -5,7 +5,7 @@ use dkc_cluster::config::{FormatHold, Parameters, Setting, Vocabulary};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
-use super::upgrade::{UpgradeRequest, UpgradeTarget, upgrade};
+use super::upgrade::{UpgradeRequest, UpgradeTarget, change_programs};
 use super::{Plan, PlanRefusals, Refusal};
 use crate::edit::{EditOutcome, ModifyCluster, modify_cluster};
 use crate::facts::observed::ObservedState;
@@ -23,10 +23,10 @@ pub enum Holding {
     Never,
 }
 
-/// Like [`upgrade`], and also returns the edit to save before the first step. With a hold, each
+/// Plans an upgrade or rollback. Also returns the edit to save before the first step. With a hold, each
 /// server starts the new program with `hold_formats` set. A rollback removes that parameter, and
 /// any other that the previous shell does not know.
-pub fn upgrade_with_parameters(
+pub fn upgrade(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,
@@ -113,7 +113,7 @@ pub fn upgrade_with_parameters(
             .map_err(|error| Refusal::new(error_ids::PARAMETERS, error.to_string()))?
     };
 
-    let mut plan = upgrade(&edited.inventory, observed, request)?;
+    let mut plan = change_programs(&edited.inventory, observed, request)?;
     plan.base = inventory.generation;
     let nodes = plan.nodes();
     if let Some(server) = servers.iter().find(|server| starts_hold && !nodes.contains(server)) {

@@ -75,8 +75,8 @@ pub enum UpgradeTarget {
     Before,
 }
 
-/// Plans an upgrade or rollback. The plan is empty if every node already runs its target program.
-pub fn upgrade(
+/// Plans the change of programs. The plan is empty if every node already runs its target program.
+pub(super) fn change_programs(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,

@@ -33,7 +33,7 @@ fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, Plan
         allow_silent: false,
         allow_no_quorum: false,
     };
-    planning::apply(inventory, observed, &request)
+    planning::apply(inventory, observed, &request, &lab::lock())
 }
 
 fn descriptions(plan: &Plan) -> Vec<String> {
@@ -287,8 +287,9 @@ fn changes_that_would_endanger_the_cluster_are_refused() {
 
 #[test]
 fn the_last_running_server_is_not_restarted_while_it_serves_keys() {
-    let Stage { inventory, mut observed, .. } =
+    let Stage { mut inventory, mut observed, .. } =
         Stage::three_with_replicas(1).with_server_down(1).with_server_down(2);
+    inventory.clusters.values_mut().for_each(|cluster| cluster.replicas = 1);
     mark_configs_in_use(&inventory, &mut observed);
     let text = refused(planned(&with_parameters(&inventory, &[("heartbeat_ms", 60)]), &observed));
     assert!(text.contains("c0 would lose its quorum: 3 of 3 servers down"), "{text}");

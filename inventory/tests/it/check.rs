@@ -12,7 +12,7 @@ use crate::lab::{self, three_servers};
 
 fn text_of(observed: &ObservedState, text: &str) -> String {
     let hosts = lab::hosts(text).into_iter().collect();
-    check::text(&check::check(&three_servers(), observed, &hosts, &lab::deploy_request().program))
+    check::text(&lab::findings(&three_servers(), observed, &hosts))
 }
 
 fn check(observed: &ObservedState, hosts: &str, want: &str) {
@@ -114,7 +114,7 @@ fn a_node_that_runs_may_listen_on_its_own_port() {
     let (inventory, mut observed) = crate::plans::running();
     lab::facts_mut(&mut observed, "10.77.0.11").listening = ["10.77.0.11:8020".into()].into();
     let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-    let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
+    let findings = lab::findings(&inventory, &observed, &hosts);
     let port = findings.iter().find(|finding| finding.topic == "port").unwrap();
     assert_eq!((port.grade, port.what.as_str()), (Grade::Ok, "8020: c0-0 is listening"));
     assert_eq!(check::worst(&findings), Grade::Warn);
@@ -129,7 +129,7 @@ fn a_certificate_is_reported_from_thirty_days_before_it_expires() {
         let view = facts.nodes.iter_mut().find(|(name, _)| name.to_string() == node).unwrap().1;
         view.certificate_days = days;
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-        let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
+        let findings = lab::findings(&inventory, &observed, &hosts);
         let found = findings.iter().find(|finding| finding.topic == "certificate").unwrap();
         assert_eq!((found.grade, found.what.as_str()), (grade, format!("c0-0: {text}").as_str()));
         let report = ClusterReport::of(&inventory, &observed, &cluster).unwrap();
@@ -153,7 +153,7 @@ fn a_rolled_back_data_directory_is_reported_with_advice() {
     view.put_back = Some("an older copy".into());
     (view.run, view.status) = (RunState::Failing { message: "systemd gave up (exit-code)".into() }, None);
     let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-    let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
+    let findings = lab::findings(&inventory, &observed, &hosts);
     let found = findings.iter().find(|finding| finding.grade == Grade::Fail).unwrap();
     assert_eq!((found.topic, found.what.as_str()), ("directory", "an older copy"));
     assert_eq!(found.advice.as_deref(), Some("rescue -n c0 --no 0"));
@@ -172,7 +172,7 @@ fn a_server_that_could_not_renew_its_certificate_is_reported() {
         let facts = lab::facts_mut(&mut observed, "10.77.0.11");
         facts.nodes.values_mut().for_each(|view| view.issuer_days = issuer_days);
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-        let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
+        let findings = lab::findings(&inventory, &observed, &hosts);
         let found =
             findings.iter().find(|finding| finding.advice.is_some() && finding.topic == "certificate");
         assert_eq!(
@@ -201,7 +201,7 @@ fn check_warns_when_two_clusters_on_a_host_run_as_the_same_login_user() {
     let observed = lab::bare_hosts(&inventory);
     let isolation = |inventory: &Inventory| {
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-        let findings = check::check(inventory, &observed, &hosts, &lab::deploy_request().program);
+        let findings = lab::findings(inventory, &observed, &hosts);
         findings.into_iter().find(|finding| finding.topic == "isolation")
     };
     assert_eq!(isolation(&inventory), None);
@@ -221,7 +221,7 @@ fn the_isolation_check_reports_only_nodes_that_run_as_the_login_user() {
     let mut observed = lab::bare_hosts(&inventory);
     let check = |observed: &ObservedState, want: Option<(&str, &str)>| {
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-        let findings = check::check(&inventory, observed, &hosts, &lab::deploy_request().program);
+        let findings = lab::findings(&inventory, observed, &hosts);
         let found = findings.into_iter().find(|finding| finding.topic == "isolation");
         let found = found.map(|found| (found.what, found.advice.unwrap_or_default()));
         match (&found, want) {
@@ -276,7 +276,7 @@ fn a_slave_that_cannot_reach_a_server_is_reported() {
         let server = facts.nodes.values_mut().next().unwrap();
         server.run = if is_stopped { RunState::Stopped } else { RunState::Running { pid: 100 } };
         let hosts = lab::hosts("10.77.0.21").into_iter().collect();
-        let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
+        let findings = lab::findings(&inventory, &observed, &hosts);
         let found = findings.into_iter().find(|finding| finding.topic == "slave");
         assert_eq!(found.map(|found| found.what), want.map(|want| format!("c0-slave0: {want}")));
         let report = lab::slave_report(&inventory, &observed, id);
@@ -299,7 +299,7 @@ fn leftovers_of_a_removed_server_are_reported() {
     let inventory = edit::remove_members(&inventory, &"c0".parse().unwrap(), &[MemberNo(1)]).inventory;
     let check_text = |observed: &ObservedState, host: &str| {
         let hosts = lab::hosts(host).into_iter().collect();
-        let findings = check::check(&inventory, observed, &hosts, &lab::deploy_request().program);
+        let findings = lab::findings(&inventory, observed, &hosts);
         findings.into_iter().map(|found| found.what).find(|text| text.contains("removed"))
     };
     assert_eq!(check_text(&observed, "10.77.0.12").as_deref(), Some("c0-1 runs, but was removed from c0"));
@@ -316,8 +316,7 @@ fn a_silent_host_without_nodes_can_be_unregistered() {
     let mut observed = lab::bare_hosts(&inventory);
     let advises_removal = ["10.77.0.19", "10.77.0.13"].map(|host| {
         lab::silence(&mut observed, host);
-        let findings =
-            check::check(&inventory, &observed, &[lab::host(host)].into(), &lab::deploy_request().program);
+        let findings = lab::findings(&inventory, &observed, &[lab::host(host)].into());
         format!("{findings:?}").contains(&format!("if it is gone: unregister host {host}"))
     });
     assert_eq!(advises_removal, [true, false]);

@@ -9,7 +9,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::Author;
 use dkc_inventory::observed::NodeView;
 use dkc_inventory::status::{ClusterReport, State};
-use dkc_inventory::{planning, render, troubles};
+use dkc_inventory::{planning, render};
 
 use crate::change_members::Stage;
 use crate::lab::{self, deploy_request, facts_mut, refused, with_parameters};

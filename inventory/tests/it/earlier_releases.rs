@@ -4,10 +4,10 @@
 use dkc_cluster::config::{Vocabulary, layout};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
-use dkc_inventory::planning::{HostAction, UpgradeRequest, UpgradeTarget, deploy, upgrade};
+use dkc_inventory::planning::{HostAction, UpgradeRequest, UpgradeTarget, deploy};
 use dkc_inventory::render;
 
-use crate::lab::{deploy_request, facts_mut, operation, with_parameters};
+use crate::lab::{deploy_request, facts_mut, operation, upgrade, with_parameters};
 use crate::plans::deployed;
 
 /// The configuration that the first release wrote for slave 0 of these three servers. It includes a parameter

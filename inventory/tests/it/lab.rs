@@ -1,11 +1,12 @@
 //! Fixtures for all tests: a small inventory, and hosts in known states.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
 use dkc_base::ids::{HostAddress, MemberNo, NodeId, RingVersion, SlaveId};
 use dkc_cluster::control::{MemberView, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
 use dkc_cluster::ring;
+use dkc_inventory::check::{self, Finding};
 use dkc_inventory::edit::{
     self, Change, EditError, EditOutcome, ModifyCluster, RegisterCluster, RegisterHosts, RegisterPair,
     RegisterSlave,
@@ -320,4 +321,28 @@ pub fn problems_of(inventory: &Inventory, observed: &ObservedState, cluster: &Cl
 pub fn slave_report(inventory: &Inventory, observed: &ObservedState, id: SlaveId) -> SlaveReport {
     let reports = diagnosis(inventory, observed, &inventory.slaves[&id].cluster).slaves;
     reports.into_iter().find(|report| report.id == id).expect("it has a report")
+}
+
+/// Checks these hosts for all clusters.
+pub fn findings(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    hosts: &BTreeSet<HostAddress>,
+) -> Vec<Finding> {
+    check::check(inventory, observed, &Details::default(), hosts, &deploy_request().program, &|_| true)
+}
+
+pub fn lock() -> dkc_inventory::planning::Lock {
+    let id = dkc_cluster::meta::OperationId(Uuid::from_u128(42));
+    dkc_inventory::planning::Lock { id, holder: "ann@admin1".into() }
+}
+
+/// Plans an upgrade that holds no formats.
+pub fn upgrade(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &dkc_inventory::planning::UpgradeRequest,
+) -> Result<dkc_inventory::planning::Plan, PlanRefusals> {
+    use dkc_inventory::planning::{Holding, upgrade};
+    upgrade(inventory, observed, request, Holding::Never).map(|(plan, _)| plan)
 }

@@ -228,16 +228,15 @@ fn with_many_hosts_check_lists_unusual_findings_and_counts_the_rest() {
         Finding { host, grade, topic, what: text.into(), advice }
     };
     let findings = Vec::from_iter((0..1000).map(found));
-    let want = "server-7
+    let want = "1000 hosts: 989 ok, 10 warn, 1 fail     (--long lists every check)
+server-7
   FAIL login        refused
                     → log in to server-7 and look
 server-10, server-11 and 8 more
   warn clock        late
                     → log in to <host> and look
-1000 hosts (--long lists all): 989 ok, 10 warn, 1 fail
 ";
-    assert_eq!(check::brief_text(&findings), want);
-    assert_eq!(check::brief_text(&findings[..40]), check::text(&findings[..40]));
+    assert_eq!(check::screen_text(&findings, &[]), want);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use dkc_cluster::control::{
 };
 use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView};
 use dkc_cluster::ring::slot_of;
-use dkc_inventory::check::{self, Grade};
+use dkc_inventory::check::Grade;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, NodeView, ObservedState, RunState, Silence};
 use dkc_inventory::planning;
@@ -406,7 +406,7 @@ fn check_never_passes_a_node_that_status_reports_as_broken() {
     (facts.listening, facts.reaches) =
         (["0.0.0.0:22".into()].into(), [("10.77.0.13:8020".into(), false)].into());
     let hosts = lab::hosts("10.77.0.11 10.77.0.12 10.77.0.13 10.77.0.21").into_iter().collect();
-    let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
+    let findings = lab::findings(&inventory, &observed, &hosts);
     let failed = findings.iter().filter(|found| found.grade == Grade::Fail);
     let failed: Vec<String> = failed
         .map(|found| {

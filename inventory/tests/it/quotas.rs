@@ -11,7 +11,7 @@ use dkc_inventory::planning::{
     self, ApplyRequest, LaunchRequest, LiveRestoration, LiveRestoreRequest, Plan, PlanRefusals, Program,
     RestartRequest, RestoreRequest, UpgradeRequest, UpgradeTarget,
 };
-use dkc_inventory::{render, troubles};
+use dkc_inventory::render;
 use dkc_kv::quota::{Policy, Quota};
 
 use crate::backup::records;
@@ -102,7 +102,7 @@ fn upgrade(mut stage: Stage, format: u32, protocol: Protocol) -> (String, bool) 
         without_slaves: true,
         allow_silent: false,
     };
-    outcome(planning::upgrade(&stage.inventory, &stage.observed, &request))
+    outcome(lab::upgrade(&stage.inventory, &stage.observed, &request))
 }
 
 /// Returns the growth by `keys` keys of `bytes` each, which replace values of `replaced_bytes`.
@@ -146,7 +146,7 @@ fn apply_config(stage: &Stage) -> (String, bool) {
         allow_silent: false,
         allow_no_quorum: false,
     };
-    outcome(planning::apply(&stage.inventory, &stage.observed, &request))
+    outcome(planning::apply(&stage.inventory, &stage.observed, &request, &lab::lock()))
 }
 
 fn restart(stage: &Stage) -> (String, bool) {

@@ -19,7 +19,7 @@ fn planned(mut stage: Stage, replicas: u32) -> Result<Plan, PlanRefusals> {
         allow_no_quorum: true,
     };
     let lock = Lock { id: OperationId(uuid::Uuid::from_u128(42)), holder: "ann@admin1".into() };
-    planning::apply_with_replicas(&stage.inventory, &stage.observed, &request, &lock)
+    planning::apply(&stage.inventory, &stage.observed, &request, &lock)
 }
 
 #[test]

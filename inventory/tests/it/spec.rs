@@ -21,7 +21,7 @@ use crate::lab::{self, operation};
 const EXAMPLE: &str = include_str!("../../example/cluster.yaml");
 
 fn parse(text: &str) -> ClusterSpec {
-    spec::parse(text, "cluster.yaml").unwrap_or_else(|problem| panic!("{problem:?}\n{text}"))
+    spec::parse(text, "cluster.yaml", &mut |_| None).unwrap_or_else(|problem| panic!("{problem:?}\n{text}"))
 }
 
 fn matched(inventory: &Inventory, text: &str) -> SpecEdit {
@@ -121,7 +121,7 @@ slaves: [{host: c, pairs: [{protocol: Redis, namespace: jobs, one_slot: on}]}]
 fn a_quota_that_omits_the_braces_of_a_one_slot_namespace_is_refused() {
     let text = "cluster: c0\nservers: [a]\nquotas:\n  jobs: {size: 1GiB, policy: lru}\n\
                 slaves: [{host: b, pairs: [{protocol: redis, namespace: jobs, one_slot: true}]}]";
-    let problem = spec::parse(text, "f").unwrap_err();
+    let problem = spec::parse(text, "f", &mut |_| None).unwrap_err();
     assert!(problem.what.starts_with("f:4:") && problem.cause[0].contains("the quota {jobs}"), "{problem:?}");
     parse(&text.replace("  jobs:", "  {jobs}:"));
     parse(&text.replace("pairs: [", "pairs: [{namespace: jobs}, "));
@@ -181,7 +181,8 @@ fn tabs_in_json_are_not_blamed_for_a_typo() {
     for (last, cause) in
         [("\"server\": [\"a\"]", "unknown field `server`"), ("\"servers\" [\"a\"]", "expected")]
     {
-        let problem = spec::parse(&format!("{{\n\t\"cluster\": \"c0\",\n\t{last}\n}}\n"), "f").unwrap_err();
+        let problem = spec::parse(&format!("{{\n\t\"cluster\": \"c0\",\n\t{last}\n}}\n"), "f", &mut |_| None)
+            .unwrap_err();
         assert!(problem.what.starts_with("f:3:") && problem.cause[0].contains(cause), "{problem:?}");
     }
 }
@@ -223,7 +224,7 @@ fn an_error_is_reported_with_its_line() {
         ("servers:\n\t- a", 3, "a tab"),
         (&format!("servers: {}", "[".repeat(200_000)), 2, "nested more than 64 deep"),
     ] {
-        let problem = spec::parse(&format!("cluster: c0\n{rest}\n"), "f").unwrap_err();
+        let problem = spec::parse(&format!("cluster: c0\n{rest}\n"), "f", &mut |_| None).unwrap_err();
         assert!(
             problem.what.starts_with(&format!("f:{line}:")) && problem.cause[0].contains(cause),
             "{problem:?}"
@@ -239,7 +240,7 @@ proptest! {
         at in 0..EXAMPLE.len(), cut in 0..12usize, put in "[ -~\n]{0,6}",
     ) {
         let text = format!("{}{put}{}", &EXAMPLE[..at], &EXAMPLE[EXAMPLE.len().min(at + cut)..]);
-        if let Ok(spec) = spec::parse(&text, "f")
+        if let Ok(spec) = spec::parse(&text, "f", &mut |_| None)
             && let Ok(edit) = spec::match_spec(&Inventory::empty(), &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""))
         {
             prop_assert_eq!(dkc_inventory::yaml::fault_of(&edit.outcome.inventory), None);

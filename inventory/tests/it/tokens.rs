@@ -270,7 +270,7 @@ fn a_machine_that_has_joined_has_nothing_left_to_do() {
     let deployed = running().1;
     let mut view = deployed.node(&NodeName::Slave(cluster(), SlaveId(0))).unwrap().clone();
     (view.marker, view.identity, view.program) = (Some(slave()), Some(slave()), Some(program.digest));
-    view.files.insert("node.yaml".into(), render::config_digest(&config()));
+    view.files.insert("node.yaml".into(), render::digest(&render::config_text(&config())));
     view.run = RunState::Running { pid: 7 };
     let unit = render::unit_text(
         &node,

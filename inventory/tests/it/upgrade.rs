@@ -79,7 +79,7 @@ fn request(to: UpgradeTarget) -> UpgradeRequest {
 }
 
 fn planned(inventory: &Inventory, observed: &ObservedState, to: UpgradeTarget) -> Result<Plan, PlanRefusals> {
-    planning::upgrade(inventory, observed, &request(to))
+    lab::upgrade(inventory, observed, &request(to))
 }
 
 fn descriptions(plan: &Plan) -> Vec<String> {
@@ -165,7 +165,7 @@ fn all_nodes_are_checked_first_and_a_health_check_follows_each_upgrade() {
     assert!(plan.undo.starts_with("upgrade -n c0 --rollback"));
 
     let without_slaves = UpgradeRequest { without_slaves: true, ..request(new_program()) };
-    let plan = planning::upgrade(&inventory, &observed, &without_slaves).unwrap();
+    let plan = lab::upgrade(&inventory, &observed, &without_slaves).unwrap();
     assert!(!plan.text().contains("slave0"), "{}", plan.text());
 }
 
@@ -387,7 +387,7 @@ fn the_last_running_server_is_not_upgraded_while_it_serves_keys() {
         lab::silence(&mut observed, host);
     }
     let request = UpgradeRequest { allow_silent: true, ..request(new_program()) };
-    let text = refused(planning::upgrade(&inventory, &observed, &request));
+    let text = refused(lab::upgrade(&inventory, &observed, &request));
     assert!(text.contains("c0 would lose its quorum: 3 of 3 servers down"), "{text}");
 }
 
@@ -436,7 +436,7 @@ fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
     // The operator chooses to skip the silent host, whose server the other servers can still reach. If they
     // could not, too many servers would be down.
     let left_out = UpgradeRequest { allow_silent: true, ..request(new_program()) };
-    let plan = planning::upgrade(&inventory, &unknown, &left_out).unwrap();
+    let plan = lab::upgrade(&inventory, &unknown, &left_out).unwrap();
     assert!(!plan.text().contains("stop c0-1") && plan.text().contains("stop c0-2"), "{}", plan.text());
     assert!(
         plan.impact[0].starts_with("left out; run the command again when the host answers: 10.77.0.12"),
@@ -449,7 +449,7 @@ fn incompatible_protocol_or_format_versions_are_refused_before_any_change() {
         let status = dkc_cluster::control::NodeStatus { program, ..status };
         view_mut(&inventory, &mut unknown, number).status = Some(Box::new(status));
     }
-    let text = refused(planning::upgrade(&inventory, &unknown, &left_out));
+    let text = refused(lab::upgrade(&inventory, &unknown, &left_out));
     assert!(text.contains("c0 would lose its quorum: 2 of 3 servers down, it tolerates 1"), "{text}");
     // This release does not report its versions.
     let mut silent = observed.clone();
@@ -537,7 +537,7 @@ fn advice_during_hold((mut inventory, observed): (Inventory, ObservedState), rel
     let hold = dkc_cluster::config::Setting::Text(release.to_owned());
     inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
     let (request, holding) = (request(new_program()), planning::Holding::IfNeeded);
-    let refusal = planning::upgrade_with_parameters(&inventory, &observed, &request, holding).unwrap_err();
+    let refusal = planning::upgrade(&inventory, &observed, &request, holding).unwrap_err();
     refusal.problem("upgrade").advice.join("\n")
 }
 
@@ -578,13 +578,8 @@ fn a_hold_reaches_each_server_between_its_link_and_its_start() {
         view.reads = Some(previous_versions().vocabulary);
         view.status.as_mut().unwrap().program.as_mut().unwrap().versions = previous_versions();
     }
-    let (plan, edited) = planning::upgrade_with_parameters(
-        &inventory,
-        &observed,
-        &request(new_program()),
-        planning::Holding::Always,
-    )
-    .unwrap();
+    let (plan, edited) =
+        planning::upgrade(&inventory, &observed, &request(new_program()), planning::Holding::Always).unwrap();
     let node = inventory.node_names().remove(0);
     let hold = dkc_inventory::render::node_config(&edited.inventory, &node).unwrap().parameters.format_hold();
     assert_eq!(hold.map(|hold| hold.release()), Some("0.5.0"));
@@ -619,18 +614,11 @@ fn a_node_of_the_previous_release_gets_only_the_holds_that_it_knows() {
 #[test]
 fn a_hold_that_the_new_program_does_not_know_is_refused() {
     let ((inventory, observed), mut target) = (running(), new_program());
-    planning::upgrade_with_parameters(
-        &inventory,
-        &observed,
-        &request(new_program()),
-        planning::Holding::Always,
-    )
-    .unwrap();
+    planning::upgrade(&inventory, &observed, &request(new_program()), planning::Holding::Always).unwrap();
     let UpgradeTarget::Program { versions, .. } = &mut target else { panic!("not a program") };
     versions.vocabulary = Vocabulary::PREVIOUS;
     let refusal =
-        planning::upgrade_with_parameters(&inventory, &observed, &request(target), planning::Holding::Always)
-            .unwrap_err();
+        planning::upgrade(&inventory, &observed, &request(target), planning::Holding::Always).unwrap_err();
     assert!(refusal.to_string().contains("cannot be held"), "{refusal}");
 }
 
@@ -640,13 +628,8 @@ fn a_hold_ends_if_the_new_program_does_not_know_it() {
     let hold = dkc_cluster::config::Setting::Text("0.5.0".to_owned());
     inventory.clusters.values_mut().next().unwrap().parameters.insert("hold_formats".to_owned(), hold);
     let is_held = |target| {
-        let (plan, edited) = planning::upgrade_with_parameters(
-            &inventory,
-            &observed,
-            &request(target),
-            planning::Holding::Never,
-        )
-        .unwrap();
+        let (plan, edited) =
+            planning::upgrade(&inventory, &observed, &request(target), planning::Holding::Never).unwrap();
         let is_set = edited.inventory.clusters.values().any(|it| it.parameters.contains_key("hold_formats"));
         (is_set, plan.impact.iter().any(|line| line.contains("are held")))
     };
@@ -698,8 +681,7 @@ fn a_rollback_ends_the_hold_of_a_group_only_for_its_own_cluster() {
             .insert("trial".parse().unwrap(), [("hold_formats".to_owned(), hold.clone())].into());
         let rollback = request(UpgradeTarget::Before);
         let (plan, edited) =
-            planning::upgrade_with_parameters(&inventory, &observed, &rollback, planning::Holding::Never)
-                .unwrap();
+            planning::upgrade(&inventory, &observed, &rollback, planning::Holding::Never).unwrap();
         assert!(plan.impact.iter().any(|line| line.starts_with("the group trial loses")));
         assert_eq!(plan.undo.strip_suffix(" --hold-formats").is_some(), value != "off", "{}", plan.undo);
         assert_eq!(edited.before, inventory);

@@ -8,7 +8,7 @@ use dkc_inventory::edit::{self, Fetch};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{Author, HostView};
 use dkc_inventory::planning::{self, ApplyRequest, ClusterAction, Lock, Plan, PlanRefusals, RingSubcommand};
-use dkc_inventory::{render, troubles};
+use dkc_inventory::render;
 
 use crate::change_members::Stage;
 use crate::lab::{self, operation, refused};
@@ -63,7 +63,7 @@ fn planned_for(mut stage: Stage, versions: &ProgramVersions) -> Result<Plan, Pla
         allow_no_quorum: true,
     };
     let lock = Lock { id: OperationId(uuid::Uuid::from_u128(42)), holder: "ann@admin1".into() };
-    planning::apply_with_replicas(&stage.inventory, &stage.observed, &request, &lock)
+    planning::apply(&stage.inventory, &stage.observed, &request, &lock)
 }
 
 /// Returns the steps that lock or change the ring.

@@ -36,26 +36,11 @@ pub struct Candidate {
 /// The reasons to keep a backup. A backup without any reason is removed.
 pub type Reasons = Vec<String>;
 
-/// Returns the reasons to keep each backup, in the order of `backups`. `held` names the backups that an
-/// unfinished incremental backup depends on.
-pub fn decide(rules: &Rules, backups: &[Candidate], held: &BTreeSet<String>) -> Vec<Reasons> {
-    decide_with_bases(rules, backups, held, &BTreeSet::new())
-}
-
-/// Like [`decide`], and also keeps `first_bases`, with which the windows of continuous backups start.
-pub(crate) fn decide_with_bases(
-    rules: &Rules,
-    backups: &[Candidate],
-    held: &BTreeSet<String>,
-    first_bases: &BTreeSet<String>,
-) -> Vec<Reasons> {
-    decide_with_pins(rules, backups, &pins_of(held, first_bases))
-}
-
 /// A backup's name, and a reason to keep it that does not come from the rules.
 pub type Pin<'a> = (&'a str, &'static str);
 
-/// Returns the pins for the arguments of [`decide_with_bases`].
+/// Returns the pins of `held`, on which an unfinished incremental backup depends, and of `first_bases`, with
+/// which the windows of continuous backups start.
 pub fn pins_of<'a>(held: &'a BTreeSet<String>, first_bases: &'a BTreeSet<String>) -> Vec<Pin<'a>> {
     let held = held.iter().map(|name| (name.as_str(), "needed by an unfinished one"));
     let bases =
@@ -63,8 +48,8 @@ pub fn pins_of<'a>(held: &'a BTreeSet<String>, first_bases: &'a BTreeSet<String>
     held.chain(bases).collect()
 }
 
-/// Like [`decide`], and also keeps the pinned backups.
-pub fn decide_with_pins(rules: &Rules, backups: &[Candidate], pins: &[Pin<'_>]) -> Vec<Reasons> {
+/// Returns the reasons to keep each backup, in the order of `backups`.
+pub fn decide(rules: &Rules, backups: &[Candidate], pins: &[Pin<'_>]) -> Vec<Reasons> {
     let mut reasons = reasons_to_keep(rules, backups);
     for (backup, cause) in backups.iter().zip(&mut reasons) {
         cause.extend(
@@ -136,7 +121,7 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     fn decide(rules: &Rules, backups: &[Candidate]) -> Vec<Reasons> {
-        super::decide(rules, backups, &BTreeSet::new())
+        super::decide(rules, backups, &[])
     }
 
     /// Monday, 2026-11-30, 00:00 UTC.
@@ -183,10 +168,10 @@ mod tests {
             incremental(5, &[]),
         ];
         let rules = Rules { last: 2, ..Rules::default() };
-        let reasons = super::decide(&rules, &backups, &BTreeSet::new());
+        let reasons = decide(&rules, &backups);
         let want = [vec![format!("needed by {}", name(2))], vec![format!("needed by {}", name(4))], vec![]];
         assert_eq!(reasons[..3], want);
-        let held = super::decide(&rules, &backups, &[name(3)].into());
+        let held = super::decide(&rules, &backups, &pins_of(&[name(3)].into(), &BTreeSet::new()));
         assert_eq!(held[2], ["needed by an unfinished one"]);
     }
 

@@ -58,18 +58,9 @@ struct Responder {
     server_config: Option<watch::Receiver<Arc<NodeConfig>>>,
 }
 
-/// Like [`serve_with`], but without a certificate. The port stays closed if it would need TLS.
-pub async fn serve(
-    config: watch::Receiver<Arc<NodeConfig>>,
-    port_of: fn(&Parameters) -> u16,
-    handler: Arc<dyn Handler>,
-) {
-    serve_with(config, port_of, handler, None).await;
-}
-
 /// Serves metrics as configured, and follows the changes of a reload. `port_of` selects the role's port
 /// parameter.
-pub async fn serve_with(
+pub async fn serve(
     mut config: watch::Receiver<Arc<NodeConfig>>,
     port_of: fn(&Parameters) -> u16,
     handler: Arc<dyn Handler>,

@@ -187,7 +187,7 @@ async fn start(
     workers.spawn(&mut tasks, "control-socket", control::serve(control, history.clone()));
     let in_use = server.local().in_use().subscribe();
     let tls = Some(server.certificates().tls().clone());
-    let metrics = metrics_port::serve_with(in_use, |all| all.metrics_port, handler, tls);
+    let metrics = metrics_port::serve(in_use, |all| all.metrics_port, handler, tls);
     workers.spawn(&mut tasks, "metrics-port", metrics);
     tracing::info!(node = %server.local().id(), address = %server.local().role().listen, release = env!("CARGO_PKG_VERSION"), "serving");
     Ok(ServerProcess { server, tasks, history, socket })

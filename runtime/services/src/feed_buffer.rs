@@ -259,19 +259,9 @@ impl ReplicaFeed {
         queue.shrink_to(bytes_max);
     }
 
-    /// Returns [`ReplicaFeed::page_in_form`] for the full form.
-    pub fn page(&self, start: (u64, u32), last: u64) -> Result<Page, Missing> {
-        self.page_in_form(ChangeForm::Full, start, last)
-    }
-
     /// Returns one page of the changes in the entries `first..=last`, skipping the first `offset` changes of
     /// entry `first`. A change is left out if a later one in the page replaces its key.
-    pub fn page_in_form(
-        &self,
-        form: ChangeForm,
-        (first, offset): (u64, u32),
-        last: u64,
-    ) -> Result<Page, Missing> {
+    pub fn page(&self, form: ChangeForm, (first, offset): (u64, u32), last: u64) -> Result<Page, Missing> {
         let state = self.state.lock();
         if first <= state.complete_after {
             return Err(Missing::Lost);
@@ -341,7 +331,9 @@ mod tests {
     }
 
     fn indexes(replica: &ReplicaFeed, first: u64, last: u64) -> Result<Vec<u64>, Missing> {
-        replica.page((first, 0), last).map(|page| page.changes.iter().map(|(index, _)| *index).collect())
+        replica
+            .page(ChangeForm::Full, (first, 0), last)
+            .map(|page| page.changes.iter().map(|(index, _)| *index).collect())
     }
 
     #[test]
@@ -366,9 +358,8 @@ mod tests {
             keys.iter().for_each(|key| writer.push_row(key.as_bytes(), None));
             replica.advance(at(index), Some(writer.finish()));
         }
-        let count = |form, index, offset| {
-            replica.page_in_form(form, (index, offset), index).map(|item| item.changes.len())
-        };
+        let count =
+            |form, index, offset| replica.page(form, (index, offset), index).map(|item| item.changes.len());
         assert_eq!((count(ChangeForm::Compact, 1, 0), count(ChangeForm::Full, 1, 0)), (Ok(1), Ok(3)));
         assert_eq!((count(ChangeForm::Compact, 1, 1), count(ChangeForm::Full, 2, 0)), (Ok(2), Ok(1)));
         assert_eq!(count(ChangeForm::Full, 2, 1), Err(Missing::Lost));
@@ -391,8 +382,8 @@ mod tests {
     fn a_large_entry_takes_several_pages() {
         let [replica, _] = replicas(u64::MAX);
         replica.advance(at(1), rows(&["a", "b", "c"], PAGE_BYTES / 2));
-        let first = replica.page((1, 0), 1).unwrap();
-        let second = replica.page(first.next.unwrap(), 1).unwrap();
+        let first = replica.page(ChangeForm::Full, (1, 0), 1).unwrap();
+        let second = replica.page(ChangeForm::Full, first.next.unwrap(), 1).unwrap();
         assert_eq!((first.changes.len(), second.changes.len(), second.next), (2, 1, None));
     }
 

@@ -448,7 +448,7 @@ async fn start(
     let history = History::new(&slave.directory, slave.clone());
     let (mut tasks, tls) = (JoinSet::new(), Some(slave.certificates.tls().clone()));
     let metrics =
-        metrics_port::serve_with(slave.in_use.subscribe(), |all| all.slave_metrics_port, slave.clone(), tls);
+        metrics_port::serve(slave.in_use.subscribe(), |all| all.slave_metrics_port, slave.clone(), tls);
     let workers = &slave.shared.workers;
     workers.spawn(&mut tasks, "certificates", slave.certificates.clone().keep(signer(slave.clone())));
     workers.spawn(&mut tasks, "saved-ring", saved_ring::keep_saving(slave.clone()));

@@ -103,7 +103,7 @@ impl RedisData {
         let mut files =
             Files::open(&self.path, ImportLimits { database: database.map(u64::from), ..self.limits })?;
         // The check also finds commands that follow a snapshot.
-        files.check()?;
+        files.check(&Namespace::default())?;
         Ok(files)
     }
 

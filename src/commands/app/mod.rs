@@ -356,7 +356,7 @@ async fn apply_quota(
         allow_silent,
         allow_no_quorum: false,
     };
-    let mut plan = planning::apply_with_replicas(&edited.inventory, &observed, &request, &new_lock())
+    let mut plan = planning::apply(&edited.inventory, &observed, &request, &new_lock())
         .map_err(operation::refused(MODIFY))?;
     plan.base = edited.before.generation;
     // A node has one file, so the quota cannot be written without the rest of its configuration.

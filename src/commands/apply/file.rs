@@ -128,7 +128,7 @@ fn read_spec(path: &Path, logins: &mut NamedLogins) -> Result<(ClusterSpec, Stri
         return Err(invalid(format!("the file is larger than {} MiB", SPEC_MAX_BYTES >> 20)));
     }
     let text = saved_text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
-    Ok((spec::parse_with_names(&text, &name, &mut |word| logins.plain_names(word))?, text))
+    Ok((spec::parse(&text, &name, &mut |word| logins.plain_names(word))?, text))
 }
 
 /// The starting point of the comparison with a description.

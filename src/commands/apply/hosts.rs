@@ -101,7 +101,7 @@ mod tests {
         let text = "cluster: c0\nservers:\n- ann@db[1-2]:9000\n- ssh://db3:2222\n\
                     slaves:\n- host: app[1-2]\n  pairs: [{listen: '127.0.0.1:11211'}]\n";
         let mut logins = NamedLogins::default();
-        let spec = spec::parse_with_names(text, "c0.yaml", &mut |word| logins.plain_names(word)).unwrap();
+        let spec = spec::parse(text, "c0.yaml", &mut |word| logins.plain_names(word)).unwrap();
         assert_eq!(dkc_base::text::join(&spec.servers, " "), "db1:9000 db2:9000 db3:8020");
         assert_eq!(dkc_base::text::join(spec.node_hosts(), " "), "app1 app2 db1 db2 db3");
         let found =

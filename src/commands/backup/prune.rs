@@ -30,7 +30,7 @@ use crate::words::arguments::ClusterNameFilter;
 use dkc_archive::audit::Ledger;
 use dkc_archive::continuous::{self, Run, SegmentName};
 use dkc_archive::owners::{Owners, short_id};
-use dkc_archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
+use dkc_archive::retention::{Candidate, Pin, Rules, decide, pins_of};
 use dkc_archive::{self as archive, ArchiveError, BackupEntry, BackupLocation, Manifest};
 
 /// The word that `--confirm` expects. It is fixed so that a timer can pass it.
@@ -393,14 +393,14 @@ impl Pruner<'_> {
             pins.extend(self.owners.first_backups_after_recreation().map(|name| (name, reason)));
         }
         let rules = self.args.keep.rules();
-        let mut reasons = decide_with_pins(&rules, &candidates, &pins);
+        let mut reasons = decide(&rules, &candidates, &pins);
         if !self.args.keep_none {
             // The rules go by time, but the newest backups may be empty or may have lost files.
             let removed = shown.iter().zip(&reasons).filter(|(_, reason)| reason.is_empty());
             let last = self.owners.last_restorable_among(&removed.map(|((name, _), _)| *name).gather())?;
             let last = last.into_iter().filter(|(_, manifest)| self.owners.of(manifest).later_histories == 0);
             pins.extend(last.map(|(name, _)| (name, "the newer ones are empty or lack files")));
-            reasons = decide_with_pins(&rules, &candidates, &pins);
+            reasons = decide(&rules, &candidates, &pins);
         }
         let judged = shown.into_iter().zip(reasons).map(|((name, manifest), reasons)| {
             let reason = match &reasons[..] {

@@ -74,7 +74,7 @@ pub(crate) async fn run(
         let mut reader = files.reader().map_err(unchanged_error)?;
         choose_namespace(session, server, &mut files.source(&mut *reader), is_namespace_chosen).await?;
     }
-    let (total, bound) = files.check_and_measure(&server.namespace).map_err(unchanged_error)?;
+    let (total, bound) = files.check(&server.namespace).map_err(unchanged_error)?;
     files.notes.iter().for_each(|note| session.ui.warn(note));
     let mut reader = files.reader().map_err(unchanged_error)?;
     let mut source = files.source(&mut *reader);

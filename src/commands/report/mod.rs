@@ -154,8 +154,8 @@ fn add_hosts(
             HostView::Facts(facts) => archive.add(&format!("hosts/{host}.txt"), &format!("{facts:#?}\n")),
         }
     }
-    let findings =
-        check::check(inventory, observed, hosts, &super::deploy::own_program().unwrap_or_default());
+    let program = super::deploy::own_program().unwrap_or_default();
+    let findings = check::check(inventory, observed, &Default::default(), hosts, &program, &|_| true);
     archive.add("check.txt", &check::text(&findings));
 }
 

@@ -147,12 +147,8 @@ impl ClusterSpec {
 }
 
 /// Parses and validates a description. `file` is used only in error messages.
-pub fn parse(text: &str, file: &str) -> Result<ClusterSpec, Problem> {
-    parse_with_names(text, file, &mut |_| None)
-}
-
-/// Like [`parse`]. `names` returns the plain names for a word that stands for the hosts of servers or slaves.
-pub fn parse_with_names(text: &str, file: &str, names: Expand<'_>) -> Result<ClusterSpec, Problem> {
+/// `names` returns the plain names for a word that stands for the hosts of servers or slaves.
+pub fn parse(text: &str, file: &str, names: Expand<'_>) -> Result<ClusterSpec, Problem> {
     parse_source(&Source::new(text, file), names).map_err(|error| Problem {
         code: error_ids::SPEC_INVALID,
         kind: ProblemKind::Usage,

@@ -15,7 +15,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 pub use host::reboot_problem;
 pub use network::{open_port_command, wanted_reaches};
 use serde::Serialize;
-pub use text::{brief_text, checklist_text, documents, screen_text, table, text};
+pub use text::{checklist_text, screen_text, table, text};
 pub use values::value_limit;
 
 use crate::facts::observed::{HostView, ObservedState, Silence};
@@ -72,19 +72,10 @@ impl Finding {
 }
 
 /// Returns all findings for `hosts`, grouped by host. `program` is the executable that would be deployed.
+///
+/// It leaves out the nodes of clusters that are not selected. The isolation check still sees them, because
+/// they may be able to read the files of a selected cluster.
 pub fn check(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    hosts: &BTreeSet<HostAddress>,
-    program: &Program,
-) -> Vec<Finding> {
-    check_with_details(inventory, observed, &Details::default(), hosts, program, &|_| true)
-}
-
-/// Like [`check`], with the problems that the `details` show. It leaves out the nodes of clusters that are
-/// not selected. The isolation check still sees them, because they may be able to read the files of a
-/// selected cluster.
-pub fn check_with_details(
     inventory: &Inventory,
     observed: &ObservedState,
     details: &Details,

@@ -6,9 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ordering::Gather;
 
 use super::{Finding, Grade};
-use crate::LISTED_MAX;
 use crate::edit::counted;
-use crate::words::document::Document;
 
 /// Formats one line per finding, grouped by host, with totals at the end.
 pub fn text(findings: &[Finding]) -> String {
@@ -22,17 +20,6 @@ pub fn text(findings: &[Finding]) -> String {
         out.push_str(&finding_lines(found));
     }
     out + &totals_line(findings)
-}
-
-/// Formats findings for a terminal. With more than [`LISTED_MAX`] hosts, it omits `ok` findings and prints a
-/// finding that several hosts share only once.
-pub fn brief_text(findings: &[Finding]) -> String {
-    let hosts = findings.iter().map(|found| &found.host).gather::<BTreeSet<_>>().len();
-    if hosts <= LISTED_MAX {
-        return text(findings);
-    }
-    let out = problem_lines(findings);
-    format!("{out}{hosts} hosts (--long lists all): {}", totals_line(findings))
 }
 
 /// Formats findings for a terminal: the verdict, and then only what is wrong, worst first.
@@ -103,11 +90,4 @@ pub fn table(findings: &[Finding]) -> (Vec<&'static str>, Vec<Vec<String>>) {
         vec![host.to_string(), grade(found.grade).into(), topic.into(), what, advice.unwrap_or_default()]
     };
     (vec!["HOST", "GRADE", "TOPIC", "WHAT", "ADVICE"], findings.iter().map(row).collect())
-}
-
-/// Returns one document per finding.
-pub fn documents(findings: &[Finding]) -> Vec<Document> {
-    let document =
-        |found: &Finding| serde_yaml::to_value(found).map(Document::from).unwrap_or(Document::Nothing);
-    findings.iter().map(document).collect()
 }

@@ -10,7 +10,6 @@ use dkc_cluster::ring::RingMap;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::reports::status::{ClusterReport, Diagnosis, SlaveReport};
-use crate::reports::troubles::Details;
 use crate::wanted::model::Inventory;
 
 /// The state that a cluster's hosts and daemons reported at one moment.

@@ -1,7 +1,5 @@
 //! Builds the status report of a slave, which says whether it is running and can reach its servers.
 
-use std::collections::BTreeMap;
-
 use dkc_base::ids::SlaveId;
 use dkc_cluster::control::{NodeStatus, RoleStatus, ServerLink, SlaveStatus, UpstreamStatus};
 use serde::Serialize;

@@ -12,7 +12,7 @@ use dkc_inventory::planning::{self, *};
 
 use super::world::{MIB, PROGRAM_BYTES, World, name, versions};
 use super::{Violation, claims};
-use crate::lab::{authorities, operation, servers};
+use crate::lab::{authorities, operation, servers, upgrade};
 
 /// A command line, the release of the shell at which it is typed, and the step after which that shell dies.
 #[derive(Clone, Copy)]
@@ -251,7 +251,7 @@ impl World {
                         versions: versions(command.release),
                     },
                 };
-                planning::upgrade(
+                upgrade(
                     inventory,
                     observed,
                     &UpgradeRequest { operation, cluster, to, without_slaves: false, allow_silent },
@@ -283,7 +283,7 @@ impl World {
                 let (clusters, authorities) = (vec![cluster], authorities());
                 let request =
                     ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
-                planning::apply_with_replicas(inventory, observed, &request, &self.lock())
+                planning::apply(inventory, observed, &request, &self.lock())
             }
             "destroy" => {
                 let target = DestroyTarget::Cluster { name: cluster, with_slaves: false };

@@ -32,5 +32,5 @@ pub use restorable::{MARKER_REACH_MS, has_moment, restore_window};
 pub(crate) use segment::usable_segments;
 pub use segment::{Segment, SegmentName, Step, list_segments, map_concurrently};
 pub use verify::{Verification, verify};
-pub use window::{Run, cluster_of_directory, directory_name, followed_clusters, runs, runs_of_listing};
+pub use window::{Run, cluster_of_directory, directory_name, followed_clusters, runs_of_listing};
 pub use window::{readable_runs, runs_after_repair};

@@ -146,13 +146,8 @@ impl Segment {
         SegmentName { chain: self.chain, from_ms: self.start.time_ms, to_ms: self.end().time_ms, is_idle }
     }
 
-    /// Writes the segment durably.
-    pub fn write(&self, store: &dyn Store, recipients: &[String]) -> Result<(), ArchiveError> {
-        self.write_with_history(store, recipients, None)
-    }
-
-    /// Like [`Segment::write`], and records the history to which the last marker belongs.
-    pub fn write_with_history(
+    /// Writes the segment durably, and records the history to which the last marker belongs.
+    pub fn write(
         &self,
         store: &dyn Store,
         recipients: &[String],

@@ -92,7 +92,7 @@ fn a_renamed_key_is_restored_even_if_its_old_name_is_not_selected() {
     changes.extend([insert("{t}top", false, "c"), insert("{t}new", true, "d")]);
     changes.extend(rename());
     let written = segment(1, changes);
-    written.write(&*store, &[]).unwrap();
+    written.write(&*store, &[], None).unwrap();
     let file = std::fs::read(store.path(&written.name().to_string())).unwrap();
     assert!(file.starts_with(br#"{"format":2,"#), "release 0.2.0 must refuse the segment");
     let base = backup(&place.join("base"), 1, |writer| {
@@ -103,7 +103,9 @@ fn a_renamed_key_is_restored_even_if_its_old_name_is_not_selected() {
                 .unwrap();
         }
     });
-    let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
+    let [run] = &readable_runs(&*store, &crate::list(&place).unwrap()).unwrap().0[..] else {
+        panic!("one run")
+    };
     let cases = [
         (2_000, "{t}top", r#"{t}top ["old"]"#),
         (4_000, "{t}top", r#"{t}top ["b","a"]"#),
@@ -135,9 +137,9 @@ fn a_point_in_time_includes_each_change_after_its_base_backup_once() {
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();
-    segment(1, vec![push(0), set("a"), push(1)]).write(&*store, &[]).unwrap();
+    segment(1, vec![push(0), set("a"), push(1)]).write(&*store, &[], None).unwrap();
     segment(4, vec![set("b"), Change::Flush(Namespace::default(), EVERY_SLOT), set("c"), push(1)])
-        .write(&*store, &[])
+        .write(&*store, &[], None)
         .unwrap();
     // The first backup is older than the run, so it cannot serve as a base.
     backup(&place.join("old"), 0, |_| {});
@@ -150,7 +152,9 @@ fn a_point_in_time_includes_each_change_after_its_base_backup_once() {
                 .unwrap();
         }
     });
-    let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
+    let [run] = &readable_runs(&*store, &crate::list(&place).unwrap()).unwrap().0[..] else {
+        panic!("one run")
+    };
     assert_eq!(run.window(), Some((3_000, 8_000)));
     for (at_ms, moment_ms, want, mismatches) in [
         (3_999, 3_000, r#"a "v", list ["e"]"#, 0),
@@ -187,8 +191,10 @@ fn a_backup_from_before_a_rebuild_is_not_used_as_a_base() {
     let mut later = segment(1, vec![set("a"), set("b")]);
     later.start.time_ms += 3_600_000;
     later.steps.iter_mut().for_each(|step| step.marker.time_ms += 3_600_000);
-    later.write(&*store, &[]).unwrap();
-    let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
+    later.write(&*store, &[], None).unwrap();
+    let [run] = &readable_runs(&*store, &crate::list(&place).unwrap()).unwrap().0[..] else {
+        panic!("one run")
+    };
     assert_eq!(run.window(), None);
 }
 
@@ -197,9 +203,9 @@ fn a_verification_finds_damaged_and_missing_segments_but_accepts_a_gap() {
     let directory = tempfile::tempdir().unwrap();
     let store = BackupLocation::Directory(directory.path().into()).open().unwrap();
     let segments: Vec<_> = (1..=20).map(|after| segment(after, vec![set("a")])).collect();
-    segments.iter().for_each(|segment| segment.write(&*store, &[]).unwrap());
+    segments.iter().for_each(|segment| segment.write(&*store, &[], None).unwrap());
     let recipients = [make_identity(&directory.path().join("key")).unwrap()];
-    Segment { chain: 8, ..segment(30, vec![set("b")]) }.write(&*store, &recipients).unwrap();
+    Segment { chain: 8, ..segment(30, vec![set("b")]) }.write(&*store, &recipients, None).unwrap();
     let check = || {
         let found = verify(&*store, None, &|_, _| true).unwrap().unwrap();
         (found.files, found.changes, found.locked_files, found.damage.len(), found.missing)
@@ -218,7 +224,7 @@ fn a_segment_needs_its_key_and_no_changed_byte_goes_unnoticed() {
     let written = segment(1, vec![set("secret")]);
     let (name, path) =
         (written.name(), directory.path().join("00000007-0000000001000-0000000002000.changes"));
-    written.write(&*store, &[make_identity(&key_file).unwrap()]).unwrap();
+    written.write(&*store, &[make_identity(&key_file).unwrap()], None).unwrap();
     assert!(matches!(name.read(&*store, None), Err(ArchiveError::Locked { .. })));
     let identities = Identities::read(&key_file).unwrap();
     assert_eq!(name.read(&*store, Some(&identities)).unwrap(), written);
@@ -260,7 +266,9 @@ fn every_field_of_a_large_hash_keeps_its_expiry_time() {
 fn state_at(directory: &std::path::Path, at_ms: u64) -> (Backup, u64) {
     let place = BackupLocation::Directory(directory.into());
     let store = place.join("c0.changes").open().unwrap();
-    let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
+    let [run] = &readable_runs(&*store, &crate::list(&place).unwrap()).unwrap().0[..] else {
+        panic!("one run")
+    };
     let fold = Fold {
         base: &Backup::open(&place.join(&run.bases[0].0)).unwrap(),
         run,
@@ -287,7 +295,7 @@ fn a_point_in_time_needs_at_most_two_files_per_namespace() {
         Change::Key(Key { namespace: namespace(number), bytes: format!("new{number}").into() }, value())
     };
     let store = place.join("c0.changes").open().unwrap();
-    segment(1, (0..3_200).map(change).collect()).write(&*store, &[]).unwrap();
+    segment(1, (0..3_200).map(change).collect()).write(&*store, &[], None).unwrap();
     // Like a backup of three tablets, the base has three files for each namespace.
     backup(&place.join("base"), 1, |writer| {
         for number in 0..48 {
@@ -346,7 +354,7 @@ fn a_long_time_between_markers_is_a_hole_in_the_backup_only_if_data_changed() {
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();
     for markers in [&[(1, 1), (86, 1)][..], &[(86, 1), (90, 1), (91, 2)], &[(91, 2), (176, 3)]] {
-        timed_segment(7, markers).write(&*store, &[]).unwrap();
+        timed_segment(7, markers).write(&*store, &[], None).unwrap();
     }
     timed_backup(&place.join("base"), 1, 1);
     assert_eq!(checked_window(&mut checker(&place)), Some((1, 176, vec![(91, 176, HoleCause::NoMarkers)])));
@@ -359,8 +367,8 @@ fn backups_just_before_and_after_a_cluster_is_recreated_stay_with_their_own_hist
     let directory = tempfile::tempdir().unwrap();
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();
-    timed_segment(7, &[(1, 1), (10, 5)]).write(&*store, &[]).unwrap();
-    timed_segment(8, &[(20, 1), (30, 5)]).write(&*store, &[]).unwrap();
+    timed_segment(7, &[(1, 1), (10, 5)]).write(&*store, &[], None).unwrap();
+    timed_segment(8, &[(20, 1), (30, 5)]).write(&*store, &[], None).unwrap();
     timed_backup(&place.join("before"), 2, 3);
     assert_eq!(checked_window(&mut checker(&place)), Some((2, 10, vec![])));
     timed_backup(&place.join("after"), 21, 2);
@@ -373,9 +381,9 @@ fn a_check_notices_lost_files_and_ignores_another_cluster_of_the_same_name() {
     let place = BackupLocation::Directory(directory.path().into());
     let store = place.join("c0.changes").open().unwrap();
     let segments: Vec<_> = (1..=9).map(|after| segment(after, vec![set("a")])).collect();
-    segments.iter().for_each(|segment| segment.write(&*store, &[]).unwrap());
+    segments.iter().for_each(|segment| segment.write(&*store, &[], None).unwrap());
     let cluster_id = "99999999-2222-4333-8444-555555555555".parse().unwrap();
-    Segment { cluster_id, ..timed_segment(8, &[(1, 1), (12, 2)]) }.write(&*store, &[]).unwrap();
+    Segment { cluster_id, ..timed_segment(8, &[(1, 1), (12, 2)]) }.write(&*store, &[], None).unwrap();
     let first = timed_backup(&place.join("first"), 1, 1);
     let (mut checker, newest) = (checker(&place), segments[8].name());
     let runs = checker.check(Some(newest)).unwrap();
@@ -388,7 +396,7 @@ fn a_check_notices_lost_files_and_ignores_another_cluster_of_the_same_name() {
     assert_eq!(checked_window(&mut checker), Some((1, 10, vec![(5, 8, HoleCause::MissingFiles)])));
     // A listing finds a damaged first line, and a damaged body shortly before a base.
     let path = store.path(&segments[4].name().to_string());
-    segments[4].write(&*store, &[]).unwrap();
+    segments[4].write(&*store, &[], None).unwrap();
     let original = std::fs::read(&path).unwrap();
     for damaged in [&original[..original.len() - 1], &original[..0]] {
         std::fs::write(&path, damaged).unwrap();
@@ -413,7 +421,7 @@ fn a_segment_records_its_history_and_keeps_format_1() {
     let store = BackupLocation::Directory(directory.path().into()).open().unwrap();
     let written = segment(1, vec![set("a")]);
     for history in [None, Some(FeedHistoryId(u64::MAX))] {
-        written.write_with_history(&*store, &[], history).unwrap();
+        written.write(&*store, &[], history).unwrap();
         assert_eq!(written.name().history(&*store).unwrap(), history);
         assert_eq!(written.name().read(&*store, None).unwrap(), written);
         let file = std::fs::read(store.path(&written.name().to_string())).unwrap();

@@ -72,12 +72,8 @@ impl Run {
     }
 }
 
-/// Returns the runs in a directory of segments, oldest first. `backups` are the backups next to it.
-pub fn runs(store: &dyn Store, backups: &[BackupEntry]) -> Result<Vec<Run>, ArchiveError> {
-    Ok(readable_runs(store, backups)?.0)
-}
-
-/// Like [`runs`], and also returns an error for each segment that counts as missing because it is damaged.
+/// Returns the runs in a directory of segments, oldest first, and an error for each segment that counts as
+/// missing because it is damaged. `backups` are the backups next to the directory.
 ///
 /// A restore reads the segments from shortly before its base, so their damage would block it although it
 /// needs none of their changes. These segments are compared with their checksums. Of the others, only the
@@ -127,8 +123,8 @@ pub fn runs_after_repair(store: &dyn Store, backups: &[BackupEntry]) -> Result<V
     undamaged_runs(store, list_segments(store)?, backups, &mut Damage::new())
 }
 
-/// Like [`runs`], for a caller that has already listed the directory, and that checks the segments itself. It
-/// lists the directory again only if a segment is damaged or has disappeared.
+/// Returns the runs for a caller that has already listed the directory, and that checks the segments
+/// itself. It lists the directory again only if a segment is damaged or has disappeared.
 pub fn runs_of_listing(
     store: &dyn Store,
     names: Vec<SegmentName>,

@@ -70,14 +70,9 @@ impl Files {
         self.inputs[0].is_file()
     }
 
-    /// Validates the input and returns the number of records. A pipe cannot be read twice, so it is skipped
-    /// and the result is 0.
-    pub fn check(&mut self) -> Result<u64, ImportError> {
-        self.check_and_measure(&Namespace::default()).map(|(total, _)| total)
-    }
-
-    /// Like [`Files::check`]. For a file, it also returns the growth of `namespace` if all keys are new.
-    pub fn check_and_measure(&mut self, namespace: &Namespace) -> Result<(u64, Option<Growth>), ImportError> {
+    /// Validates the input. Returns the number of records, and the growth of `namespace` if all keys are new. A
+    /// pipe cannot be read twice, so it is skipped.
+    pub fn check(&mut self, namespace: &Namespace) -> Result<(u64, Option<Growth>), ImportError> {
         let (mut total, mut growth) = (0, None);
         if self.is_file() {
             let mut reader = self.reader()?;
@@ -95,7 +90,7 @@ impl Files {
             if has_commands {
                 self.replay = Some(Replay::run(&mut self.inputs, self.limits)?);
                 self.is_incomplete = false;
-                return self.check_and_measure(namespace);
+                return self.check(namespace);
             }
             total = counted?;
         }

@@ -98,7 +98,7 @@ pub(super) fn decode_reply(line: &str) -> Option<serde_json::Result<ControlReply
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::{Cause, layout_record};
+    use crate::control::layout_record;
 
     #[test]
     fn calls_and_replies_are_single_lines_of_json() {

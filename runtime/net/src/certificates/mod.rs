@@ -137,14 +137,11 @@ impl Certificates {
 
     /// Signs a slave's renewal request. The new certificate copies the identity, namespaces and addresses
     /// from the slave's current certificate. Only the public key comes from the request.
-    pub fn certify(&self, peer: &Peer, request: &[u8]) -> CertifyOutcome {
-        logged_outcome(peer, self.sign_for_slave(peer, None, request))
-    }
-
-    /// Like [`Self::certify`], but refuses if the slave's certificate and this server's issuer have different
+    ///
+    /// It refuses if the slave's certificate and this server's issuer have different
     /// authorities. Otherwise a stolen certificate of the old authority could be renewed under the new one
     /// during a rotation. A backup node keeps its grant.
-    pub fn certify_connected(&self, connection: &Connection, request: &[u8]) -> CertifyOutcome {
+    pub fn certify(&self, connection: &Connection, request: &[u8]) -> CertifyOutcome {
         let grant = connection.is_of_backup_node().then_some(BACKUP_URI);
         let signed = self.sign_for_slave(&connection.peer, grant, request).and_then(|chain| {
             let renewed = certificates(chain.as_bytes()).map_err(CertificateError::Refused)?;
@@ -165,17 +162,9 @@ impl Certificates {
         Ok(FirstCertificateRequest { node: identity_of(&key), key, issuer })
     }
 
-    /// Signs the first certificate of a slave and returns the chain in PEM.
+    /// Signs the first certificate of a slave and returns the chain in PEM. `access` is an id by which the
+    /// certificate and its renewals can be revoked.
     pub fn enrol(
-        &self,
-        first_request: &FirstCertificateRequest,
-        namespaces: &[Namespace],
-    ) -> Result<String, CertificateError> {
-        self.enrol_with_access(first_request, namespaces, None)
-    }
-
-    /// Like [`Self::enrol`], with an access id by which the certificate and its renewals can be revoked.
-    pub fn enrol_with_access(
         &self,
         first_request: &FirstCertificateRequest,
         namespaces: &[Namespace],

@@ -150,7 +150,7 @@ impl Feed {
         Retry::within(CATCH_UP_TIMEOUT, CATCH_UP_POLL_INTERVAL).until(has_caught_up).await;
         let reading = spawn_blocking(move || {
             let Some(feed) = group.machine.feed() else { return PeerReply::NoReplica };
-            PeerReply::Feed(match feed.page_in_form(form, (start.index, start.offset), last) {
+            PeerReply::Feed(match feed.page(form, (start.index, start.offset), last) {
                 Ok(_) if history == History::Unknown && start.index <= feed.recovered_through() => {
                     FeedReply::Gap
                 }

@@ -84,7 +84,7 @@ impl Admission {
         namespaces: Vec<dkc_base::ids::Namespace>,
         access: Option<NodeUuid>,
     ) -> Result<Enrolment, EnrolAnswer> {
-        let chain = self.certificates.enrol_with_access(first_request, &namespaces, access);
+        let chain = self.certificates.enrol(first_request, &namespaces, access);
         let chain = chain.map_err(|error| EnrolAnswer::NotNow(error.to_string()))?;
         let state = self.meta.state();
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();

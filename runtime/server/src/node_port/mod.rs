@@ -368,7 +368,7 @@ fn send(sender: &Sender, kind: Kind, frame_id: u64, group: GroupId, body: &[u8])
 fn handle_certify(port: &NodePort, frame: Frame, connection: &Connection) {
     let meta = port.meta.state();
     let certified = if meta.node(port.meta.node()).is_some_and(|node| node.stays()) {
-        port.certificates.certify_connected(connection, &frame.body)
+        port.certificates.certify(connection, &frame.body)
     } else {
         CertifyOutcome::Refused("this server is not in service".into())
     };

@@ -241,11 +241,7 @@ impl Standby {
         let ring = self.context.feed.ring.map().ok_or("this server knows no ring map yet")?;
         let mut first_request = self.certificates.newcomer(signing).map_err(|error| error.to_string())?;
         first_request.node = slave;
-        let chain = self.certificates.enrol_with_access(
-            &first_request,
-            namespaces,
-            Some(NodeUuid(pairing.accepts.0)),
-        );
+        let chain = self.certificates.enrol(&first_request, namespaces, Some(NodeUuid(pairing.accepts.0)));
         Ok(PartnerCertificate {
             cluster: ring.cluster,
             node: first_request.node,

@@ -60,11 +60,11 @@ impl Uploads {
             self.last.clone().filter(|(last, _)| last.is_idle && name.is_idle && last.chain == name.chain);
         self.writing = Some(tokio::task::spawn_blocking(move || {
             let Some((replaced, start)) = replaced else {
-                segment.write_with_history(&*store, &recipients, history)?;
+                segment.write(&*store, &recipients, history)?;
                 return Ok((name, segment.start.clone()));
             };
             let longer = Segment { start, ..Segment::clone(&segment) };
-            longer.write_with_history(&*store, &recipients, history)?;
+            longer.write(&*store, &recipients, history)?;
             // Readers ignore the shorter segment if it stays.
             let _ = store.remove(&replaced.to_string());
             Ok((longer.name(), longer.start))

@@ -100,7 +100,7 @@ impl World {
         {
             let segment =
                 Segment { chain: 1, cluster_id: CLUSTER_ID, start, steps: vec![Step { marker, entries }] };
-            segment.write(&*store, &[]).unwrap();
+            segment.write(&*store, &[], None).unwrap();
         }
     }
 
@@ -268,7 +268,7 @@ impl World {
             assert_eq!(restored.unwrap(), state_at(manifest.taken_at_ms), "{name}");
         }
         let store = self.place.join(&directory_name(&self.cluster)).open().unwrap();
-        let mut runs = continuous::runs(&*store, &archive::list(&self.place).unwrap()).unwrap();
+        let mut runs = continuous::readable_runs(&*store, &archive::list(&self.place).unwrap()).unwrap().0;
         continuous::skip_incomplete_bases(&self.place, &mut runs).unwrap();
         let moments = (1..=self.step).map(|step| START_MS + step * STEP_MS + HOUR_MS);
         let offers = moments.flat_map(|at_ms| runs.iter().map(move |run| (run, at_ms)));
