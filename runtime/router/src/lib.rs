@@ -50,6 +50,7 @@
 mod batch;
 mod cached_reads;
 mod continuity;
+mod error;
 mod in_flight;
 mod late_reply;
 mod latency;
@@ -109,6 +110,7 @@ use dkc_net::{Alpn, Peers, PushReceiver, Target, Tls};
 use dkc_platform::retry::Retry;
 use dkc_platform::task;
 use dkc_platform::worker::Workers;
+pub use error::{RouteError, Why};
 use in_flight::InFlightCommand;
 pub use multi_get::MultiGetAnswers;
 use names::ServingNames;
@@ -128,43 +130,6 @@ const REVOKED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often a request starts over because its namespace has changed its layout.
 pub const MOVES_MAX: usize = 8;
-
-/// The prefix of the reason in [`RouteError::Unreachable`] when the leader was alive but too slow.
-const TOO_SLOW: &str = "too slow for request_deadline_ms";
-
-/// The reason why a command got no reply.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RouteError {
-    /// The command was refused. It was not executed and never will be.
-    #[error("{0}")]
-    Refused(String),
-    /// The command was not executed, because no server accepted it before the deadline.
-    /// `after_ms` is 0 if the deadline played no part, as after a revocation.
-    #[error("no server executed it{}: {why}", within(*.after_ms))]
-    Unreachable { after_ms: u64, why: String },
-    /// The command may or may not have been executed.
-    #[error("outcome unknown after {after_ms} ms: {why}")]
-    Unknown { after_ms: u64, why: String },
-    /// The command was executed, but the value in its reply, of `bytes` bytes, was dropped. Either the caller
-    /// had no memory for it ([`AdmitValue`]), or the server did not send it ([`Call::reply_is_bounded`]).
-    #[error("no room for a reply of {bytes} bytes")]
-    NoRoom { bytes: usize },
-}
-
-fn within(after_ms: u64) -> String {
-    if after_ms == 0 { String::new() } else { format!(" within {after_ms} ms") }
-}
-
-impl RouteError {
-    pub fn is_outcome_unknown(&self) -> bool {
-        matches!(self, RouteError::Unknown { .. })
-    }
-
-    /// Returns true if the command has had no effect and never will.
-    pub fn is_not_carried_out(&self) -> bool {
-        matches!(self, RouteError::Refused(_) | RouteError::Unreachable { .. })
-    }
-}
 
 /// A command with its routing options.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -516,7 +481,7 @@ impl Router {
         let known = tokio::select! {
             biased;
             known = tokio::time::timeout(deadline, ring.wait_for(Option::is_some)) => known,
-            why = shared.is_revoked() => return Err(RouteError::Unreachable { after_ms: 0, why }),
+            why = shared.is_revoked() => return Err(RouteError::Unreachable { after_ms: 0, why: Why::Other(why) }),
         };
         match known {
             Ok(Ok(ring)) => {
@@ -525,9 +490,10 @@ impl Router {
                 tablets.sort();
                 Ok(tablets)
             }
-            _ => {
-                Err(RouteError::Unreachable { after_ms: deadline.as_millis() as u64, why: shared.no_ring() })
-            }
+            _ => Err(RouteError::Unreachable {
+                after_ms: deadline.as_millis() as u64,
+                why: Why::Other(shared.no_ring()),
+            }),
         }
     }
 
@@ -714,13 +680,5 @@ impl Shared {
         if version.0 > self.ring_version.load(Ordering::Relaxed) {
             self.ring_wanted.notify_one();
         }
-    }
-}
-
-impl RouteError {
-    /// Returns true if the command was not executed because its leader was slow or busy, not because a server
-    /// failed.
-    pub fn is_too_slow(&self) -> bool {
-        matches!(self, RouteError::Unreachable { why, .. } if why.starts_with(TOO_SLOW))
     }
 }

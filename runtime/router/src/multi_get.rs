@@ -125,7 +125,7 @@ impl Receive for FrameInFlight {
             if Instant::now() < self.deadline {
                 self.shared.suspect_leader(&self.state, self.node);
             }
-            RouteError::Unreachable { after_ms: 0, why: error.to_string() }
+            RouteError::Unreachable { after_ms: 0, why: crate::Why::Other(error.to_string()) }
         });
         self.batch.complete(self.index, outcome, false);
     }

@@ -19,7 +19,7 @@ use crate::in_flight::{FIRST_ATTEMPT_TIMEOUT, InFlightCommand};
 use crate::leader_read::{LeaderRead, is_simple_read};
 use crate::routes::{Route, View};
 use crate::session::TabletState;
-use crate::{Call, RouteError, Shared, TOO_SLOW, relay};
+use crate::{Call, RouteError, Shared, Why, relay};
 
 /// A call and its index among the calls that were started together.
 pub(super) type IndexedCall = (usize, Call);
@@ -145,7 +145,7 @@ impl Receive for ReadsInFlight {
         let calls = std::mem::take(&mut self.calls);
         if self.is_leader_slow {
             let after_ms = self.started.elapsed().as_millis() as u64;
-            let reason = format!("{TOO_SLOW}: node {} is still working on it", self.node);
+            let reason = Why::TooSlow(format!("node {} is still working on it", self.node));
             for (index, _) in calls {
                 refused("no server in time");
                 self.batch.complete(

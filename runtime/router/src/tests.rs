@@ -57,6 +57,7 @@ async fn check(
         Ok(reply) => format!("{reply:?}"),
         Err(RouteError::Unknown { .. }) => "unknown".into(),
         Err(RouteError::Unreachable { why, .. }) => {
+            let why = why.to_string();
             why.split_once(": ").map_or(why.clone(), |(_, why)| why.into())
         }
         Err(RouteError::Refused(why)) => format!("refused {why}"),
@@ -118,7 +119,7 @@ async fn a_write_is_not_retried_in_a_cluster_that_was_created_again() {
         arrived.close();
     });
     assert!(
-        matches!(&outcome, Err(RouteError::Unknown { why, .. }) if why.contains("created again")),
+        matches!(&outcome, Err(RouteError::Unknown { why, .. }) if why.to_string().contains("created again")),
         "{outcome:?}"
     );
     assert_eq!(router.execute(set("new")).await.unwrap(), Reply::Stored { version: 1 });

@@ -464,7 +464,7 @@ pub(crate) fn partly_done(error: RouteError) -> RouteError {
         // The read-only error of a standby cluster stays definite. All its tablets refuse writes, so nothing
         // else can have been written.
         RouteError::Refused(why) if Refusal::of(&why) != Refusal::ReadOnly => {
-            RouteError::Unknown { after_ms: 0, why }
+            RouteError::Unknown { after_ms: 0, why: dkc_router::Why::Other(why) }
         }
         other => other,
     }

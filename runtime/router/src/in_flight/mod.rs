@@ -27,7 +27,7 @@ use crate::late_reply::LateReply;
 use crate::leader_read::{LeaderRead, is_simple_read};
 use crate::routes::{Route, View};
 use crate::session::{Session, TabletState};
-use crate::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
+use crate::{Call, RouteError, Shared, Why, nearest_replica, relay};
 
 /// The first backoff. It doubles with each failure, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
@@ -332,7 +332,7 @@ impl InFlightCommand {
         let group = route.place.tablet.group();
         if let Some(client) = self.find_relay(view, link, voters) {
             if self.is_for_destroyed_cluster() {
-                return self.give_up(CREATED_AGAIN.into());
+                return self.give_up(Why::Other(CREATED_AGAIN.into()));
             }
             self.relay = Some(client.peer().node);
             self.set_tracking_flag(None);
@@ -342,7 +342,7 @@ impl InFlightCommand {
         }
         self.relay = None;
         match link.current().map(|client| self.choose_lane(client)) {
-            Ok(_) if self.is_for_destroyed_cluster() => self.give_up(CREATED_AGAIN.into()),
+            Ok(_) if self.is_for_destroyed_cluster() => self.give_up(Why::Other(CREATED_AGAIN.into())),
             Ok(client) => {
                 self.set_tracking_flag(Some(&client));
                 if let count @ 1.. = self.sendable_later_commands(&client, view, route.place.tablet) {
@@ -502,7 +502,7 @@ impl InFlightCommand {
                 return self.follow(&moved);
             }
             Ok(Answer::Refused(reason)) if self.may_have_applied() => {
-                return NextStep::Done(Err(self.unknown_outcome_error(reason)));
+                return NextStep::Done(Err(self.unknown_outcome_error(Why::Other(reason))));
             }
             Ok(Answer::Refused(reason)) => return NextStep::Done(Err(refusal(reason))),
             Ok(Answer::NotLeader { leader, ring_version }) => return self.redirect(leader, ring_version),
@@ -654,9 +654,9 @@ impl InFlightCommand {
         );
         if is_cut_off && let Some(reason) = self.shared.revocation_reason() {
             if self.may_have_applied() {
-                return self.give_up(reason);
+                return self.give_up(Why::Other(reason));
             }
-            return self.finish(Err(RouteError::Unreachable { after_ms: 0, why: reason }));
+            return self.finish(Err(RouteError::Unreachable { after_ms: 0, why: Why::Other(reason) }));
         }
         let pause = backoff(BACKOFF_MIN, self.failures, BACKOFF_MAX);
         self.failures += 1;
@@ -705,11 +705,11 @@ impl InFlightCommand {
         reports_unknown && self.is_ambiguous && self.is_write()
     }
 
-    fn unknown_outcome_error(&self, why: String) -> RouteError {
+    fn unknown_outcome_error(&self, why: Why) -> RouteError {
         RouteError::Unknown { after_ms: self.started.elapsed().as_millis() as u64, why }
     }
 
-    fn give_up(self: Box<Self>, why: String) {
+    fn give_up(self: Box<Self>, why: Why) {
         let after_ms = self.started.elapsed().as_millis() as u64;
         let error = if self.may_have_applied() {
             RouteError::Unknown { after_ms, why }
@@ -769,12 +769,12 @@ impl InFlightCommand {
         self.batch.complete(self.index, outcome, is_kept);
     }
 
-    fn failure_reason(&self) -> String {
+    fn failure_reason(&self) -> Why {
         let name = |node: &NodeId| match self.shared.view().as_ref().and_then(|view| view.link(*node)) {
             Some(link) => link.target().address.to_string(),
             None => format!("node {node}"),
         };
-        match &self.last_error {
+        Why::Other(match &self.last_error {
             LastError::None => "not tried".into(),
             LastError::NoRing => self.shared.no_ring(),
             LastError::NotAMember(node) => format!("the presumed leader, node {node}, is not in the ring"),
@@ -786,18 +786,20 @@ impl InFlightCommand {
             LastError::NoLeader(node) => format!("{} knows no leader", name(node)),
             LastError::NotHere(node) => format!("{} does not hold the tablet", name(node)),
             LastError::Busy(node) if spans_slots(&self.request.command) => {
-                format!(
-                    "{TOO_SLOW}: the transaction waits for another tablet or a lock, or {} is busy",
+                return Why::TooSlow(format!(
+                    "the transaction waits for another tablet or a lock, or {} is busy",
                     name(node)
-                )
+                ));
             }
-            LastError::Busy(node) => format!("{TOO_SLOW}: a key is locked, or {} is busy", name(node)),
+            LastError::Busy(node) => {
+                return Why::TooSlow(format!("a key is locked, or {} is busy", name(node)));
+            }
             LastError::Fenced => FENCED.into(),
             LastError::Moved => "the namespace is changing its layout".into(),
-            LastError::Slow(node) => format!("{TOO_SLOW}: {} is still working on it", name(node)),
+            LastError::Slow(node) => return Why::TooSlow(format!("{} is still working on it", name(node))),
             LastError::Unknown(node) => format!("{} does not know the outcome", name(node)),
             LastError::BadAnswer(node, reason) => format!("{} sent an invalid reply: {reason}", name(node)),
-        }
+        })
     }
 }
 

@@ -24,7 +24,7 @@ use super::{InFlightCommand, LastError, NextStep};
 use crate::batch::{Outcome, ReplyBatch};
 use crate::late_reply::{LateReplies, LateReply};
 use crate::routes::View;
-use crate::{Call, RouteError, Shared};
+use crate::{Call, RouteError, Shared, Why};
 
 /// The maximum size of the keys and values in one attempt, unless the head alone is larger. A log entry holds
 /// no more than this.
@@ -146,8 +146,7 @@ impl InFlightCommand {
                 // the tablet's session to keep.
                 Some(Answer::Unknown) if Some(place) < last_reply => {
                     let late = member.late_reply.as_ref().and_then(LateReply::take);
-                    let outcome = late
-                        .unwrap_or_else(|| Err(member.unknown_outcome_error("its reply was lost".into())));
+                    let outcome = late.unwrap_or_else(|| Err(member.unknown_outcome_error(Why::ReplyLost)));
                     member.complete(outcome);
                 }
                 answer => {
@@ -198,7 +197,9 @@ impl InFlightCommand {
         // the head and apply a later command.
         for follower in followers.into_iter().rev() {
             let error = match &error {
-                _ if follower.may_have_applied() => follower.unknown_outcome_error(error.to_string()),
+                _ if follower.may_have_applied() => {
+                    follower.unknown_outcome_error(Why::Other(error.to_string()))
+                }
                 RouteError::Unknown { after_ms, why } => {
                     RouteError::Unreachable { after_ms: *after_ms, why: why.clone() }
                 }
@@ -218,7 +219,11 @@ impl InFlightCommand {
     /// the caller that no later command has started, so it can send an ordinary read instead.
     fn unanswered_get(&self) -> RouteError {
         let reason = "the leader does not answer reads from its log".to_owned();
-        if self.is_ambiguous { self.unknown_outcome_error(reason) } else { RouteError::Refused(reason) }
+        if self.is_ambiguous {
+            self.unknown_outcome_error(Why::Other(reason))
+        } else {
+            RouteError::Refused(reason)
+        }
     }
 
     /// Converts the outcome of a logged read, which was sent as a write, into the outcome of the original
@@ -226,7 +231,7 @@ impl InFlightCommand {
     pub(super) fn outcome_of_read(&self, outcome: Outcome) -> Outcome {
         match outcome {
             Ok(reply) if self.logged_read == Some(LoggedRead::Record) => logged_read::unpack(&reply)
-                .ok_or_else(|| RouteError::Unreachable { after_ms: 0, why: "its reply was lost".into() }),
+                .ok_or(RouteError::Unreachable { after_ms: 0, why: Why::ReplyLost }),
             // A read has no effect that could be unknown.
             Err(RouteError::Unknown { after_ms, why }) => Err(RouteError::Unreachable { after_ms, why }),
             outcome => outcome,

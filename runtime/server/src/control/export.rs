@@ -285,7 +285,7 @@ impl ExportSource<'_> {
             ExportSource::Snapshot(snapshots, id) => snapshots.read(*id, read).await.ok_or_else(|| {
                 DataRequestError::Route(RouteError::Unreachable {
                     after_ms: 0,
-                    why: "the snapshot is lost".into(),
+                    why: dkc_router::Why::Other("the snapshot is lost".into()),
                 })
             }),
         }

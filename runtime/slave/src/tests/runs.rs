@@ -46,7 +46,7 @@ async fn a_read_whose_reply_was_lost_gets_its_own_value_or_an_error() {
     let reply = String::from_utf8(passwords::rest(redis).await).unwrap();
     let reply: Vec<&str> = reply.lines().collect();
     assert_eq!((&reply[..4], &reply[6..]), (&["+OK", "$1", "a", ":1101"][..], &[":1102", ":1"][..]));
-    assert!(reply[4..6].iter().all(|line| lost(line, "-CLUSTERDOWN ")), "{reply:?}");
+    assert!(reply[4..6].iter().all(|line| lost(line, "-CLUSTERDOWN send the read again")), "{reply:?}");
 
     let sent = format!("set k 0 0 1100\r\n{large}\r\nget k\r\nmg k v\r\ndelete k\r\nmn\r\n");
     let reply = answers(&mut slave.connect().await, &sent).await;

@@ -224,7 +224,8 @@ impl Upstream {
         self.mark(wanted, &mut fetched).await;
         for (key, error) in fetched.failed {
             for outcome in outcomes.remove(&key).unwrap_or_default() {
-                *outcome = Err(RouteError::Unknown { after_ms: 0, why: error.to_string() });
+                *outcome =
+                    Err(RouteError::Unknown { after_ms: 0, why: dkc_router::Why::Other(error.to_string()) });
             }
         }
     }

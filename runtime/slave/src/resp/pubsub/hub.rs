@@ -557,7 +557,7 @@ mod tests {
     fn a_guest_resumes_after_an_outage_and_is_closed_by_a_gap() {
         let (mut hub, inbox) = hub_with_guest();
         hub.deliver(7, 7, Vec::new());
-        let down = RouteError::Unreachable { after_ms: 5_000, why: "down".into() };
+        let down = RouteError::Unreachable { after_ms: 5_000, why: dkc_router::Why::Other("down".into()) };
         for error in [down, RouteError::Refused("LOADING".into())] {
             hub.fail(&Namespace::default(), error);
             assert_eq!((waiting(&inbox), hub.next_request().after), (Some(0), Some(7)));
