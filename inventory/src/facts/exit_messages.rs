@@ -1,6 +1,6 @@
 //! Reads the messages with which systemd and the supervisor report the end of a daemon.
 
-use crate::facts::observed::{EXPOSED_BY_MODE, Failure, HostFacts, KEEPS_CRASHING, NodeView};
+use crate::facts::observed::{Failure, NodeView};
 use crate::wanted::model::NodeName;
 
 /// The prefix of the error message that a daemon prints when it exits.
@@ -12,7 +12,6 @@ impl Failure {
     pub(crate) fn of(message: &str, node: &NodeName) -> Failure {
         Failure {
             cause: exit_cause(message, node),
-            keeps_crashing: message.starts_with(KEEPS_CRASHING),
             needs_newer_program: UNKNOWN_FORMAT.iter().any(|phrase| message.contains(phrase)),
         }
     }
@@ -56,12 +55,5 @@ impl NodeView {
     /// Returns whether that process has ended with an error of its own.
     pub(crate) fn has_exited_with_error(&self) -> bool {
         self.last_end.as_ref().is_some_and(|reason| reason.contains(DAEMON_ERROR_PREFIX))
-    }
-}
-
-impl HostFacts {
-    /// Returns whether the mode of the root directory lets other users write to it.
-    pub(crate) fn is_root_exposed_by_mode(&self) -> bool {
-        self.root_exposure.as_ref().is_some_and(|reason| reason.starts_with(EXPOSED_BY_MODE))
     }
 }

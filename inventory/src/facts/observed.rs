@@ -72,10 +72,12 @@ pub struct HostFacts {
     pub root_is_foreign: bool,
     /// Whether the login user can write to the root.
     pub root_is_writable: bool,
-    /// The reason, if any, why another user could replace dkc's files: the root's owner or mode. The text
-    /// starts with [`EXPOSED_BY_MODE`] if the mode is the reason.
+    /// The reason, if any, why another user could replace dkc's files: the root's owner or mode.
     #[serde(default)]
     pub root_exposure: Option<String>,
+    /// Whether the mode is that reason.
+    #[serde(default)]
+    pub is_root_exposed_by_mode: bool,
     /// Set if another user can write to the runtime directory of the login user's systemd. It is checked only
     /// if that systemd manages the nodes.
     #[serde(default)]
@@ -208,18 +210,12 @@ pub enum ServiceManager {
 pub(crate) struct Failure {
     /// The daemon's own error, or else the supervisor's text.
     pub cause: String,
-    pub keeps_crashing: bool,
     /// Whether the node's disk format is too new for its program.
     pub needs_newer_program: bool,
 }
 
-/// The prefix of the [`RunState::Failing`] message for a node that is in a crash loop.
-pub const KEEPS_CRASHING: &str = "it keeps crashing";
 /// A daemon in a crash loop exits at least once in this many seconds.
 const CRASH_LOOP_S: u64 = 60;
-/// The prefix of an exposure's reason if the directory's mode lets other users write. Any other reason means
-/// that the directory has another owner.
-pub(crate) const EXPOSED_BY_MODE: &str = "others may write there";
 /// The name prefix that identifies the system users created for clusters.
 pub(crate) const SYSTEM_USER_PREFIX: &str = "dkc-";
 /// The key of the systemd unit's digest in [`NodeView::files`]. The unit has no relative path, because it is
@@ -392,7 +388,22 @@ pub enum RunState {
     Failing {
         /// The reason, as reported by the supervisor.
         message: String,
+        /// Whether the supervisor still restarts the daemon.
+        #[serde(default)]
+        keeps_crashing: bool,
     },
+}
+
+impl RunState {
+    /// Returns the state of a daemon that is no longer restarted.
+    pub fn failed(message: impl Into<String>) -> RunState {
+        RunState::Failing { message: message.into(), keeps_crashing: false }
+    }
+
+    /// Returns the state of a daemon that is restarted repeatedly. `details` continues the message.
+    pub fn crash_loop(details: impl std::fmt::Display) -> RunState {
+        RunState::Failing { message: format!("it keeps crashing{details}"), keeps_crashing: true }
+    }
 }
 
 impl HostView {
@@ -467,7 +478,7 @@ impl NodeView {
         let is_starting = self.status.is_none() && self.waits_for.is_none() && self.has_ended_recently();
         match (&self.run, &self.last_end) {
             (RunState::Running { .. }, Some(reason)) if is_starting && self.has_exited_with_error() => {
-                RunState::Failing { message: format!("{KEEPS_CRASHING}: {reason}") }
+                RunState::crash_loop(format_args!(": {reason}"))
             }
             (run, _) => run.clone(),
         }

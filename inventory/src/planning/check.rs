@@ -98,7 +98,7 @@ fn repair_roots(steps: &mut Steps, observed: &ObservedState, request: &RepairReq
             let action = HostAction::RemoveLeftover { root: facts.root.clone(), path: path.clone() };
             steps.host(Phase::PrepareHosts, host, action);
         }
-        if facts.is_root_exposed_by_mode() {
+        if facts.is_root_exposed_by_mode {
             steps.host(Phase::PrepareHosts, host, HostAction::CloseRoot { root: facts.root.clone() });
         }
     }

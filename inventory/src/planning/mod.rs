@@ -97,7 +97,6 @@ mod timeouts;
 mod tls;
 mod token;
 mod trial;
-mod unverified;
 mod upgrade;
 mod upgrade_order;
 mod value_limit;
@@ -221,6 +220,9 @@ pub struct Plan {
     /// The commands that must follow before a revocation is complete. With any, the operation fails.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub open_revocations: Vec<String>,
+    /// The lines of `impact` that name a node about which the plan says nothing.
+    #[serde(skip)]
+    pub(crate) unverified: Vec<String>,
 }
 
 impl Plan {
@@ -242,6 +244,7 @@ impl Plan {
             leaves: Vec::new(),
             allows_no_quorum: None,
             open_revocations: Vec::new(),
+            unverified: Vec::new(),
         }
     }
 }

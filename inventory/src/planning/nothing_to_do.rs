@@ -48,18 +48,24 @@ impl Plan {
         if is_strict {
             refused.append(&mut left_out);
         }
-        left_out.iter().for_each(|refusal| self.add_unverified(refusal));
+        let notes = Vec::from_iter(left_out.iter().map(|refusal| format!("not verified: {refusal}")));
+        self.impact.extend(notes.iter().cloned());
+        self.unverified.extend(notes);
         PlanRefusals::unless_empty(refused)
     }
 
     /// Returns the impact lines that the text of an empty plan does not show.
     pub fn notes_if_empty(&self) -> Vec<String> {
-        self.impact_lines(false).filter(|_| self.is_empty()).cloned().collect()
+        self.impact
+            .iter()
+            .filter(|line| self.is_empty() && !self.unverified.contains(line))
+            .cloned()
+            .collect()
     }
 
     /// Returns the text of a plan that changes nothing.
     pub(super) fn nothing_to_do_text(&self) -> String {
-        let unverified: String = self.impact_lines(true).map(|line| format!("  {line}\n")).collect();
+        let unverified: String = self.unverified.iter().map(|line| format!("  {line}\n")).collect();
         let limit = if unverified.is_empty() { "" } else { " on the nodes that were verified" };
         format!("{}: nothing to do{limit}\n{unverified}", self.command)
     }

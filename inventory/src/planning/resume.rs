@@ -129,6 +129,7 @@ mod tests {
             leaves: Vec::new(),
             allows_no_quorum: None,
             open_revocations: Vec::new(),
+            unverified: Vec::new(),
         }
     }
 

@@ -107,7 +107,7 @@ impl NodeCondition {
                 NodeCondition::new(State::Stopped, Some("not installed".into()))
             }
             (RunState::Stopped, _) => NodeCondition::new(State::Stopped, None),
-            (RunState::Failing { message }, _) => NodeCondition::new(State::Error, Some(message.clone())),
+            (RunState::Failing { message, .. }, _) => NodeCondition::new(State::Error, Some(message.clone())),
             (RunState::Orphaned { .. }, Some(status)) => {
                 let reason =
                     "its supervisor has exited, so it would not restart after a crash: run start".into();

@@ -151,7 +151,7 @@ fn a_rolled_back_data_directory_is_reported_with_advice() {
     let facts = lab::facts_mut(&mut observed, "10.77.0.11");
     let view = facts.nodes.iter_mut().find(|(name, _)| name.to_string() == "c0-0").unwrap().1;
     view.put_back = Some("an older copy".into());
-    (view.run, view.status) = (RunState::Failing { message: "systemd gave up (exit-code)".into() }, None);
+    (view.run, view.status) = (RunState::failed("systemd gave up (exit-code)"), None);
     let hosts = lab::hosts("10.77.0.11").into_iter().collect();
     let findings = lab::findings(&inventory, &observed, &hosts);
     let found = findings.iter().find(|finding| finding.grade == Grade::Fail).unwrap();

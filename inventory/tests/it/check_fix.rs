@@ -83,6 +83,7 @@ fn damaged_or_missing_node_files_are_repaired() {
     check(unit, &["install dkcd@c0-0.service (user systemd)"]);
     let open = |observed: &mut ObservedState| {
         facts_mut(observed, "10.77.0.12").root_exposure = Some("others may write there (drwxrwxrwx)".into());
+        facts_mut(observed, "10.77.0.12").is_root_exposed_by_mode = true;
     };
     check(open, &["make /var/lib/dkc writable only by its owner"]);
 }
@@ -93,7 +94,7 @@ fn unsafe_repairs_are_not_planned() {
     check(|observed| view(observed).marker = Some(other), &[]);
     check(|observed| view(observed).identity = None, &[]);
     check(|observed| view(observed).put_back = Some("an older copy".into()), &[]);
-    check(|observed| view(observed).run = RunState::Failing { message: "crash".into() }, &[]);
+    check(|observed| view(observed).run = RunState::failed("crash"), &[]);
     check(|observed| *view(observed) = NodeView::default(), &[]);
     let owned = |observed: &mut ObservedState| {
         facts_mut(observed, "10.77.0.12").root_exposure = Some("it belongs to user 7".into());

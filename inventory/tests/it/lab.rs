@@ -106,6 +106,7 @@ pub fn bare_host() -> HostFacts {
         root_is_foreign: false,
         root_is_writable: true,
         root_exposure: None,
+        is_root_exposed_by_mode: false,
         runtime_exposure: None,
         disk_free_bytes: 50_000_000_000,
         clock_offset_ms: 3,

@@ -84,7 +84,10 @@ fn silence(observed: &mut ObservedState, host: &str, kind: Silence) {
 }
 
 fn fail(view: &mut NodeView, message: &str) {
-    (view.run, view.status, view.meta) = (RunState::Failing { message: message.into() }, None, None);
+    let run = message
+        .strip_prefix("it keeps crashing")
+        .map_or_else(|| RunState::failed(message), RunState::crash_loop);
+    (view.run, view.status, view.meta) = (run, None, None);
     (view.ended_s, view.is_wanted) = (Some(240), true);
 }
 

@@ -50,7 +50,7 @@ fn breaks(view: &mut NodeView) {
 }
 
 fn fails(view: &mut NodeView, has_given_up: bool) {
-    (view.run, view.status, view.meta) = (RunState::Failing { message: "why".into() }, None, None);
+    (view.run, view.status, view.meta) = (RunState::failed("why"), None, None);
     view.has_given_up = has_given_up;
 }
 

@@ -55,7 +55,7 @@ pub fn carry_out(facts: &mut HostFacts, step: &Step) {
     }
     match step.action.on_host().expect("the ring is not simulated here") {
         HostAction::MakeRoot { .. } => facts.root_has_marker = true,
-        HostAction::CloseRoot { .. } => facts.root_exposure = None,
+        HostAction::CloseRoot { .. } => (facts.root_exposure, facts.is_root_exposed_by_mode) = (None, false),
         HostAction::MakeAuthority { .. }
         | HostAction::RotateAuthority { .. }
         | HostAction::MakeUser { .. } => {}

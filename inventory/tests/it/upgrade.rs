@@ -261,7 +261,7 @@ fn a_server_that_failed_with_the_new_program_is_rolled_back_first_and_started() 
     let count = descriptions(&plan).iter().position(is_start).unwrap() + 1;
     let mut partial = after(&inventory, &observed, &plan, count);
     let failing = view_mut(&inventory, &mut partial, 1);
-    failing.run = RunState::Failing { message: "it keeps crashing".into() };
+    failing.run = RunState::crash_loop("");
     failing.status = None;
     let plan = planned(&inventory, &partial, UpgradeTarget::Before).unwrap();
     assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
@@ -278,7 +278,7 @@ fn no_health_check_runs_between_servers_that_keep_crashing() {
     let between_crashes = view_mut(&inventory, &mut observed, 2);
     (between_crashes.restarts, between_crashes.ended_s) = (21, Some(5));
     let failing = view_mut(&inventory, &mut observed, 1);
-    failing.run = RunState::Failing { message: "it keeps crashing".into() };
+    failing.run = RunState::crash_loop("");
     failing.status = None;
     let starts_and_checks = |observed: &ObservedState| -> Vec<String> {
         let plan = planned(&inventory, observed, new_program()).unwrap();
@@ -304,7 +304,7 @@ fn a_server_that_is_down_is_started_before_one_that_runs_between_two_crashes() {
     let between_crashes = view_mut(&inventory, &mut observed, 1);
     (between_crashes.restarts, between_crashes.ended_s) = (21, Some(5));
     let failing = view_mut(&inventory, &mut observed, 2);
-    (failing.run, failing.status) = (RunState::Failing { message: "it keeps crashing".into() }, None);
+    (failing.run, failing.status) = (RunState::crash_loop(""), None);
     let plan = planned(&inventory, &observed, new_program()).unwrap();
     assert!(
         plan.impact[0].starts_with("c0-2: ") && plan.impact[1].starts_with("c0-1: "),
@@ -352,7 +352,7 @@ fn running_nodes_are_left_out_if_a_rescue_needs_the_upgrade_of_a_server_that_is_
 #[test]
 fn all_failing_servers_start_before_the_first_wait_although_another_stays_stopped() {
     let (inventory, mut observed) = running();
-    let failing = RunState::Failing { message: "it keeps crashing".into() };
+    let failing = RunState::crash_loop("");
     for (number, run) in [(0, failing.clone()), (1, RunState::Stopped), (2, failing)] {
         mark_down(&inventory, &mut observed, number, run);
     }

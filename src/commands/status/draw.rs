@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn a_removed_server_is_no_error_of_its_host() {
         let name = "c0-1".parse().unwrap();
-        let run = RunState::Failing { message: "this node was removed".into() };
+        let run = RunState::failed("this node was removed");
         let mut view = NodeView { exists: true, run, ..NodeView::default() };
         assert_eq!(describe_node((&name, &view)), "c0-1 error");
         view.is_removed = true;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::{
-    CronProblem, Exposure, Firewall, HostFacts, KEEPS_CRASHING, NodeView, Obstacle, RunState, ServiceManager,
+    CronProblem, Exposure, Firewall, HostFacts, NodeView, Obstacle, RunState, ServiceManager,
 };
 
 use super::certificates;
@@ -53,6 +53,7 @@ impl Reader {
             "marker" => facts.root_has_marker = true,
             "foreign" => facts.root_is_foreign = true,
             "exposed" => facts.root_exposure = Some(value.into()),
+            "exposed_by" => facts.is_root_exposed_by_mode = value == "mode",
             "runtime_exposed" => facts.runtime_exposure = parse_exposure(value),
             "writable" => facts.root_is_writable = true,
             "free_kb" => facts.disk_free_bytes = value.parse::<u64>().unwrap_or(0).saturating_mul(1024),
@@ -223,10 +224,9 @@ impl NodeLines {
             (result, text) => format!("{result}: {text}"),
         };
         match (unit("ActiveState"), unit("SubState")) {
-            ("failed", _) => RunState::Failing { message: format!("systemd gave up ({cause})") },
+            ("failed", _) => RunState::failed(format!("systemd gave up ({cause})")),
             (_, "auto-restart") => {
-                let message = format!("{KEEPS_CRASHING} ({cause}), restarted {} times", unit("NRestarts"));
-                RunState::Failing { message }
+                RunState::crash_loop(format_args!(" ({cause}), restarted {} times", unit("NRestarts")))
             }
             ("active" | "activating" | "reloading" | "deactivating", _) => match main_pid.or(self.pid) {
                 Some(pid) => RunState::Running { pid },
@@ -239,12 +239,12 @@ impl NodeLines {
     fn supervisor_state(&self) -> RunState {
         match (self.pid, self.daemon, &self.restarts, &self.gave_up) {
             (Some(_), None, Some((count, reason)), _) => {
-                RunState::Failing { message: format!("{KEEPS_CRASHING} ({reason}), restarted {count} times") }
+                RunState::crash_loop(format_args!(" ({reason}), restarted {count} times"))
             }
             (Some(pid), ..) => RunState::Running { pid },
             // A node under systemd has no supervisor of ours.
             (None, Some(pid), ..) if self.unit.is_empty() => RunState::Orphaned { pid },
-            (None, _, _, Some(reason)) => RunState::Failing { message: format!("supervisor {reason}") },
+            (None, _, _, Some(reason)) => RunState::failed(format!("supervisor {reason}")),
             (None, ..) => RunState::Stopped,
         }
     }
@@ -372,11 +372,11 @@ mod tests {
         check("ActiveState=active SubState=running MainPID=9", RunState::Running { pid: 9 });
         check("ActiveState=inactive SubState=dead MainPID=0", RunState::Stopped);
         let message = "systemd gave up (exit-code)".to_owned();
-        check("ActiveState=failed SubState=failed MainPID=0 Result=exit-code", RunState::Failing { message });
+        check("ActiveState=failed SubState=failed MainPID=0 Result=exit-code", RunState::failed(message));
         let message = "it keeps crashing (exit-code), restarted 4 times".to_owned();
         check(
             "ActiveState=activating SubState=auto-restart MainPID=0 Result=exit-code NRestarts=4",
-            RunState::Failing { message },
+            RunState::Failing { message, keeps_crashing: true },
         );
     }
 
@@ -386,7 +386,7 @@ mod tests {
         let output = "unit\tStatusText=node.yaml:3:1: heartbeat_ms=0 is too small\n";
         let facts = facts(&format!("node\tc0-0\nexists\tyes\n{unit}{output}"));
         let message = "systemd gave up (exit-code: node.yaml:3:1: heartbeat_ms=0 is too small)".to_owned();
-        assert_eq!(facts.nodes[&node("c0", 0)].run, RunState::Failing { message });
+        assert_eq!(facts.nodes[&node("c0", 0)].run, RunState::failed(message));
     }
 
     #[test]
@@ -400,9 +400,12 @@ mod tests {
         check("pid\t7\ndaemon\t8\nrestarts\t2 signal: 9 (SIGKILL): \n", RunState::Running { pid: 7 });
         check("daemon\t8\n", RunState::Orphaned { pid: 8 });
         let message = "it keeps crashing (signal: 9 (SIGKILL)), restarted 2 times".to_owned();
-        check("pid\t7\nrestarts\t2 signal: 9 (SIGKILL): \n", RunState::Failing { message });
+        check(
+            "pid\t7\nrestarts\t2 signal: 9 (SIGKILL): \n",
+            RunState::Failing { message, keeps_crashing: true },
+        );
         let message = "supervisor ended, because".to_owned();
-        check("gave_up\tended, because\n", RunState::Failing { message });
+        check("gave_up\tended, because\n", RunState::failed(message));
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub(super) async fn facts_of(
         queries.push(view_of(inventory, &host, node, daemons));
     }
     let views = join_all(queries).await;
-    if let Some(NodeView { run: RunState::Failing { message }, .. }) = views.first()
+    if let Some(NodeView { run: RunState::Failing { message, .. }, .. }) = views.first()
         && !views.iter().any(NodeView::is_running)
     {
         let (host, message) = (address.clone(), message.clone());
@@ -58,6 +58,6 @@ async fn view_of(inventory: &Inventory, host: &Host, node: &NodeName, daemons: &
     let status = view.status.as_deref();
     view.certificate_days =
         status.and_then(|status| certificates::days_until(status.certificate.as_ref()?.until_s));
-    view.run = status.map_or(RunState::Failing { message }, |status| RunState::Running { pid: status.pid });
+    view.run = status.map_or(RunState::failed(message), |status| RunState::Running { pid: status.pid });
     view
 }

@@ -188,7 +188,7 @@ pub(super) fn not_serving(
             unusable_files(node, &view)
                 .unwrap_or_else(|| NodeProblem::new(Kind::NodeStopped, text, node_command("start", node)))
         }
-        RunState::Failing { message } => crash_problem(context, node, &view, message),
+        RunState::Failing { message, .. } => crash_problem(context, node, &view, message),
     };
     Some(NodeProblem { since_s: problem.since_s.or(view.ended_s), ..problem })
 }
@@ -232,8 +232,8 @@ fn crash_problem(
     if let Some(problem) = unusable_files(node, view) {
         return problem;
     }
-    let Failure { cause, keeps_crashing, .. } = Failure::of(message, node);
-    let text = format!("does not run: {cause}");
+    let keeps_crashing = matches!(view.reported_run(), RunState::Failing { keeps_crashing: true, .. });
+    let text = format!("does not run: {}", Failure::of(message, node).cause);
     if let Some(command) = newer_program_command(node, message) {
         return NodeProblem::new(Kind::NodeCrashed, text, command);
     }

@@ -209,8 +209,7 @@ impl World {
                 let message =
                     format!("dkcd: data has state format {}, this program knows fewer", self.format);
                 let nodes = &mut self.hosts.get_mut(&step.host).unwrap().facts.nodes;
-                nodes.get_mut(&node_name(member)).unwrap().run =
-                    RunState::Failing { message: message.clone() };
+                nodes.get_mut(&node_name(member)).unwrap().run = RunState::failed(message.clone());
                 return Err(message);
             }
             (HostAction::WaitReady { .. } | HostAction::WaitJoined { .. }, Some(member))

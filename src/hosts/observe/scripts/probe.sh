@@ -94,14 +94,14 @@ at=$root
 while [ ! -e "$at" ] && [ "$at" != / ] && [ -n "$at" ]; do at=${at%/*}; [ -n "$at" ] || at=/; done
 [ -d "$at" ] && { [ -w "$at" ] || [ -n "${is_made_by_root:-}" ]; } && say writable yes
 # Any other user who may write there could replace the program. The sticky bit is not enough.
-is_exposed() { # is_exposed DIR: if it is, $why holds the reason
+is_exposed() { # is_exposed DIR: if it is, $why holds the reason, and $by is owner or mode
   [ -d "$1" ] && listed=$(exec ls -ldnL "$1" 2>/dev/null) || return 1
   # shellcheck disable=SC2086 # The output of ls is split into its fields.
   set -- $listed
-  if [ "$3" != "$uid" ] && [ "$3" != 0 ]; then why="it belongs to user $3"
-  else case $1 in ?????w*|????????w*) why=$(printf 'others may write there (%.10s)' "$1");; *) return 1;; esac; fi
+  if [ "$3" != "$uid" ] && [ "$3" != 0 ]; then by=owner why="it belongs to user $3"
+  else case $1 in ?????w*|????????w*) by=mode why=$(printf 'others may write there (%.10s)' "$1");; *) return 1;; esac; fi
 }
-is_exposed "$root" && say exposed "$why"
+is_exposed "$root" && say exposed "$why" && say exposed_by "$by"
 # The line below the heading of df has the device, the total, the used and the free amount.
 below_heading() { listed=$(exec "$@" 2>/dev/null); listed=${listed#*"$newline"}; }
 say_free_kb() { say free_kb "${4:-}"; }
