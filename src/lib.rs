@@ -59,7 +59,7 @@ mod services;
 pub mod ui;
 mod words;
 
-pub use hosts::{observe, world};
+pub use hosts::{fleet, observe};
 pub use line::cli;
 pub use line::program::main;
 pub use local::store;

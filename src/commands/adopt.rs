@@ -68,12 +68,12 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     // Only nodes of an inventory can be observed, so add the slave to a temporary copy of the inventory.
     let temporary = with_placeholder_slave(&inventory, &node, host.clone());
     let scope = Scope::of(hosts, session.timeout());
-    let mut observed = observe::observe(&session.world, &temporary, &scope).await;
+    let mut observed = observe::observe(&session.fleet, &temporary, &scope).await;
     operation::pin_learned(session)?;
     let node_uuid = enrolled_uuid(&temporary, &observed, &node)?;
     if let Some(facts) = observed.facts(&place).filter(|facts| !facts.node(&node).exists) {
         let connection =
-            observe::open(&session.world, &temporary, &place).await.map_err(operation::world_error)?;
+            observe::open(&session.fleet, &temporary, &place).await.map_err(operation::host_error)?;
         if let Some(joined_slave::Process { dir, .. }) =
             joined_slave::process(&connection, &node, node_uuid).await?
         {
@@ -90,7 +90,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
             }
             session.confirm("Apply?")?;
             joined_slave::move_to_root(&connection, &node, node_uuid, &dir, &facts.root).await?;
-            observed = observe::observe(&session.world, &temporary, &scope).await;
+            observed = observe::observe(&session.fleet, &temporary, &scope).await;
         }
     }
     let view = view_of(&observed, &place, &node)?;

@@ -12,8 +12,8 @@ use super::backup::create::EncryptTo;
 use crate::errors::{CommandError, Exit, codes, remedy};
 use crate::execution::session::Session;
 use crate::execution::{operation, passphrase};
+use crate::hosts::fleet::{Fleet, HostError, STEP_LIMIT, Script, Secret};
 use crate::hosts::observe;
-use crate::hosts::world::{STEP_LIMIT, Script, Secret, World, WorldError};
 use crate::local::authority::{
     self, Authority, AuthorityCopy, AuthorityError, COPY_MAX_BYTES, CopyError, DecryptWith, EncryptWith,
 };
@@ -271,7 +271,7 @@ async fn query_trust(
     let servers = inventory.servers_of(name);
     operation::connect(session, inventory, &servers).await;
     let (replies, silent) =
-        operation::ask_each(session, &servers, |node| read_trust_anchors(&session.world, inventory, node))
+        operation::ask_each(session, &servers, |node| read_trust_anchors(&session.fleet, inventory, node))
             .await?;
     let installed: Vec<_> = replies.iter().filter(|(_, anchors)| !anchors.is_empty()).collect();
     if installed.is_empty() && (inventory.is_bootstrapped(name) || !silent.is_empty()) {
@@ -300,11 +300,11 @@ async fn query_trust(
 
 /// Reads the certificates of the authorities that a node trusts. The text is empty if it is not installed.
 pub(super) async fn read_trust_anchors(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     node: &NodeName,
-) -> Result<String, WorldError> {
-    let (host, dir) = observe::home_of(world, inventory, node).await?;
+) -> Result<String, HostError> {
+    let (host, dir) = observe::home_of(fleet, inventory, node).await?;
     Ok(host.must(Script::new("the trust anchors", ANCHORS, &[&dir], STEP_LIMIT)).await?.text())
 }
 

@@ -20,8 +20,8 @@ use crate::errors::{CommandError, Exit, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::preflight;
 use crate::execution::session::Session;
+use crate::hosts::fleet::names;
 use crate::hosts::observe::{self, Scope};
-use crate::hosts::world::names;
 use crate::local::authority;
 use crate::ui::{Format, Listing, numbers};
 use crate::words::arguments::{ClusterNameFilter, Noun};
@@ -156,10 +156,10 @@ pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), Com
     hosts.extend(new.addresses());
     let is_selected = |name: &ClusterName| args.selects(&inventory, name.as_str());
     let selected = Vec::from_iter(inventory.clusters.keys().filter(|name| is_selected(name)).cloned());
-    let details = operation::details(&session.world, &inventory, &observed, &selected).await;
+    let details = operation::details(&session.fleet, &inventory, &observed, &selected).await;
     let program = deploy::own_program()?;
     let mut findings = check::check(&inventory, &observed, &details, &hosts, &program, &is_selected);
-    preflight::complete_findings(&session.world, &inventory, &observed, &is_selected, &mut findings).await;
+    preflight::complete_findings(&session.fleet, &inventory, &observed, &is_selected, &mut findings).await;
     new.adjust(&mut findings, &observed);
     for finding in unresolved_names(session, &new, &inventory, &observed).await {
         let last = findings.iter().rposition(|other| other.host == finding.host);
@@ -212,7 +212,7 @@ async fn unresolved_names(
     }
     let (mut findings, saved) = (Vec::new(), session.inventory().unwrap_or_default());
     for (address, lookups) in lookups {
-        let Ok(host) = observe::open(new.world_of(session, address), inventory, address).await else {
+        let Ok(host) = observe::open(new.fleet_of(session, address), inventory, address).await else {
             continue;
         };
         for name in names::unresolvable_on(&host, &lookups).await {

@@ -13,8 +13,8 @@ use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::preflight::fit_new_cluster;
 use crate::execution::session::Session;
+use crate::hosts::fleet::builds;
 use crate::hosts::observe::{self, DOWN_TIMEOUT, Scope};
-use crate::hosts::world::builds;
 use crate::local::authority;
 use crate::words::arguments::{CLUSTER, ClusterNameFilter};
 use crate::words::syntax::Syntax;
@@ -80,7 +80,7 @@ async fn move_nodes(session: &mut Session, host: &HostAddress, dir: &str) -> Res
         operation::observe_scope(session, Scope::of(hosts, session.timeout())).await?;
     let is_supervised = session.is_playground || session.store.is_supervised();
     let scope = Scope { is_supervised, ..Scope::of([host.clone()], session.timeout()) };
-    let moved = observe::observe(&session.world, &after, &scope).await;
+    let moved = observe::observe(&session.fleet, &after, &scope).await;
     let target = moved.facts(host).ok_or_else(|| {
         CommandError::unchanged(&codes::REFUSED, format!("deploy: {host} does not answer"))
             .next(format!("check host {host}"))
@@ -193,7 +193,7 @@ fn selection(inventory: &Inventory, args: &Args) -> Result<Selection, CommandErr
 /// Describes the program to deploy: the shell's own executable, and the builds for other platforms that are
 /// next to it.
 pub(crate) fn own_program() -> Result<Program, CommandError> {
-    builds::own().map_err(operation::world_error)
+    builds::own().map_err(operation::host_error)
 }
 
 /// Returns the existing certificate authorities of these clusters. An authority that an earlier cluster of

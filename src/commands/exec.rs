@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
-use crate::hosts::world::{Host, Output, Script};
+use crate::hosts::fleet::{Host, Output, Script};
 use crate::ui::{Listing, numbers};
 use crate::words::arguments::Secret;
 use crate::words::syntax::{Mark, Syntax};

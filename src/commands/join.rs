@@ -136,7 +136,7 @@ async fn plan(session: &Session, file: &NodeConfig, staged: &Path) -> Result<Pla
         is_supervised,
         ..Scope::of(BTreeSet::from([this_machine()]), session.timeout())
     };
-    let observed = observe::observe(&session.world, &inventory, &scope).await;
+    let observed = observe::observe(&session.fleet, &inventory, &scope).await;
     let request = JoinRequest {
         operation: operation::begin(session),
         generation: session.inventory()?.generation,

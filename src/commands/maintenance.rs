@@ -163,7 +163,7 @@ async fn own_machine<'a>(
 ) -> Option<&'a HostAddress> {
     let asking = hosts.iter().map(|address| async move {
         let entry = inventory.host(address)?;
-        let host = session.world.host(address, &entry).await.ok()?;
+        let host = session.fleet.host(address, &entry).await.ok()?;
         host.is_this_machine().await.ok()?.then_some(address)
     });
     let answers: Vec<_> = join_limited(CONCURRENT_HOSTS_MAX, asking).await;

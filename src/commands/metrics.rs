@@ -7,8 +7,8 @@ use serde::Serialize;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::hosts::fleet::{HostError, no_daemon};
 use crate::hosts::observe;
-use crate::hosts::world::{WorldError, no_daemon};
 use crate::ui::{Format, Listing};
 use crate::words::arguments::NodeTarget;
 use crate::words::shared_forms;
@@ -79,8 +79,8 @@ pub(crate) async fn fetch(
     session: &Session,
     inventory: &Inventory,
     node: &NodeName,
-) -> Result<String, WorldError> {
-    let (host, dir) = observe::home_of(&session.world, inventory, node).await?;
+) -> Result<String, HostError> {
+    let (host, dir) = observe::home_of(&session.fleet, inventory, node).await?;
     let mut control = host.control(&dir).await?;
     match control.ask(&ControlRequest::Metrics, session.timeout()).await? {
         ControlReply::Text(text) => Ok(text),

@@ -153,7 +153,7 @@ async fn trusted_authorities(
             .exit(Exit::Unreachable);
     for node in inventory.servers_of(name) {
         operation::connect(session, inventory, std::slice::from_ref(&node)).await;
-        let answer = read_trust_anchors(&session.world, inventory, &node).await;
+        let answer = read_trust_anchors(&session.fleet, inventory, &node).await;
         operation::pin_learned(session)?;
         match answer {
             Ok(pem) if !pem.is_empty() => return Ok(pem),

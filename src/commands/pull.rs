@@ -6,7 +6,7 @@ use super::push::{report, split};
 use crate::errors::CommandError;
 use crate::execution::operation;
 use crate::execution::session::Session;
-use crate::hosts::world::{Host, OnBytes};
+use crate::hosts::fleet::{Host, OnBytes};
 use crate::ui::Transfers;
 use crate::words::syntax::{Context, Mark, Outline, Syntax};
 

@@ -7,8 +7,8 @@ use serde::Serialize;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, HostResults};
 use crate::execution::session::Session;
-use crate::hosts::world::copy::LocalFile;
-use crate::hosts::world::{Host, OnBytes};
+use crate::hosts::fleet::copy::LocalFile;
+use crate::hosts::fleet::{Host, OnBytes};
 use crate::ui::{Listing, Transfers};
 use crate::words::syntax::{Context, Mark, Outline, Syntax};
 

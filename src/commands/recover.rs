@@ -350,11 +350,11 @@ async fn inspect_server(
     endpoint: &Endpoint,
 ) -> Result<SalvagedServer, String> {
     let inspection = async {
-        let host = observe::open(&session.world, inventory, &endpoint.host).await?;
+        let host = observe::open(&session.fleet, inventory, &endpoint.host).await?;
         let salvager = host.salvager(&endpoint.dir).await?;
         let found = salvager.found.clone();
         salvager.end().await;
         Ok(found)
     };
-    inspection.await.map_err(|error: crate::hosts::world::WorldError| error.to_string())
+    inspection.await.map_err(|error: crate::hosts::fleet::HostError| error.to_string())
 }

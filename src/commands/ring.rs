@@ -20,8 +20,8 @@ use super::change_members::{new_lock, observe_with_new_members};
 use crate::errors::{CommandError, Exit, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
+use crate::hosts::fleet::{Fleet, HostError};
 use crate::hosts::observe;
-use crate::hosts::world::{World, WorldError};
 use crate::ui::{Format, Listing};
 use crate::words::arguments::OptionalCluster;
 use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
@@ -237,9 +237,9 @@ async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if args.word == Word::Tablets {
         return tablets::list(session, &cluster, &args.no).await;
     }
-    session.world.expect(inventory.hosts.iter());
+    session.fleet.expect(inventory.hosts.iter());
     let line = args.word.line();
-    let query_node = |node| query(&session.world, &inventory, node, &line, session.timeout());
+    let query_node = |node| query(&session.fleet, &inventory, node, &line, session.timeout());
     let (answers, failures) = operation::ask_each(session, &nodes, query_node).await?;
     let mut listing = Listing::new(&["node", "host", "answer"]);
     for (node, text) in answers {
@@ -272,14 +272,14 @@ fn show(session: &Session, listing: &Listing, is_headed: bool) {
 }
 
 async fn query(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     node: &NodeName,
     word: &str,
     limit: Duration,
-) -> Result<String, WorldError> {
+) -> Result<String, HostError> {
     let Some(address) = inventory.host_of(node) else { return Ok(String::new()) };
-    let (host, root) = observe::root_of(world, inventory, &address).await?;
+    let (host, root) = observe::root_of(fleet, inventory, &address).await?;
     let mut control = host.control(&node_dir(&root, node)).await?;
     match control.ask(&ControlRequest::Word { line: word.to_owned() }, limit).await? {
         ControlReply::Text(text) => Ok(text),

@@ -9,7 +9,7 @@ use dkc_platform::crash::{LOADED_AT, PROGRAM_LINE};
 
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
-use crate::hosts::world::program::Program;
+use crate::hosts::fleet::program::Program;
 use crate::words::syntax::{Mark, Syntax};
 
 /// Maximum number of bytes read from a log. A crash report is only a few kilobytes long.
@@ -42,7 +42,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     })?;
     let loader = Loader::new("/proc/self/exe")
         .map_err(|error| CommandError::bug(format!("cannot load this program's symbols: {error}")))?;
-    let own = Program::own().map_err(crate::execution::operation::world_error)?.short_digest();
+    let own = Program::own().map_err(crate::execution::operation::host_error)?.short_digest();
     let is_known = |program: &str| args.allow_other_program || program.contains(own);
     let text = symbolize(&text, is_known, |address| frames(&loader, address)).map_err(|program| {
         CommandError::new(

@@ -101,8 +101,8 @@ impl WatchedCluster {
         let (inventory, observed) = operation::observe_scope(session, scope).await?;
         let at_ms = self.started.elapsed().as_millis() as u64;
         let (details, activity) = tokio::join!(
-            operation::details(&session.world, &inventory, &observed, std::slice::from_ref(&self.name)),
-            operation::activity(&session.world, &inventory, &observed, &self.name),
+            operation::details(&session.fleet, &inventory, &observed, std::slice::from_ref(&self.name)),
+            operation::activity(&session.fleet, &inventory, &observed, &self.name),
         );
         let diagnosis = Diagnosis::of(&inventory, &observed, &details, &self.name).ok_or_else(|| {
             let text = format!("top: cluster {} is not registered any more", self.name);

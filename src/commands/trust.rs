@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
-use crate::hosts::world::login::KeyVerdict;
+use crate::hosts::fleet::login::KeyVerdict;
 use crate::ui::{Format, Listing};
 use crate::words::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
 use crate::words::syntax::Syntax;
@@ -120,12 +120,12 @@ async fn update_pinned_key(
     wanted: Option<String>,
 ) -> Result<(), CommandError> {
     let PinnedHost { address, host, is_jump_host } = find_pinned_host(&session.inventory()?, &name)?;
-    let shown = match session.world.shown_key(&address, &host).await {
+    let shown = match session.fleet.shown_key(&address, &host).await {
         Ok(KeyVerdict::Trusted) => {
             return session.nothing_to_do(&format!("{address}: the pinned key is current; nothing changed"));
         }
         Ok(KeyVerdict::Changed(shown) | KeyVerdict::Unknown(shown)) => shown,
-        Err(error) => return Err(operation::world_error(error)),
+        Err(error) => return Err(operation::host_error(error)),
     };
     let pinned = if host.host_key.is_empty() { "none".to_owned() } else { host.host_key.join(" or ") };
     session.ui.say(&format!("{address}\n  pinned:    {pinned}\n  presented: {shown}"));

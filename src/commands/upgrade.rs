@@ -13,9 +13,9 @@ use super::deploy::own_program;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
+use crate::hosts::fleet::builds;
+use crate::hosts::fleet::program::{Program, SHORT_DIGEST};
 use crate::hosts::observe::{self, Scope};
-use crate::hosts::world::builds;
-use crate::hosts::world::program::{Program, SHORT_DIGEST};
 use crate::words::arguments::NamedCluster;
 use crate::words::syntax::{Mark, Shape, Syntax};
 use dkc_base::ids::ClusterName;
@@ -122,7 +122,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     if let Some(partner) = partner.filter(|_| !plan.is_empty()) {
         let hosts = inventory.hosts_of(inventory.servers_of(partner));
         let scope = Scope { wants_programs: true, ..Scope::of(hosts, session.timeout()) };
-        let of_partner = observe::observe(&session.world, &inventory, &scope).await;
+        let of_partner = observe::observe(&session.fleet, &inventory, &scope).await;
         plan.impact.extend(planning::upgrade_order_warning(&inventory, &observed, &of_partner, &request));
     }
     let mut changes = InventoryChanges::default();
@@ -192,7 +192,7 @@ async fn check_default_user(
 /// the same name.
 fn resolve_target(to: Option<&str>) -> Result<UpgradeTarget, CommandError> {
     let Some(word) = to else {
-        let own = Program::own().map_err(operation::world_error)?;
+        let own = Program::own().map_err(operation::host_error)?;
         let versions = read_versions(&own.bytes, "this program")?;
         return Ok(UpgradeTarget::Program { program: own_program()?, versions });
     };

@@ -192,7 +192,7 @@ async fn ask_program(
     let facts = observed.facts(&address).ok_or("its host does not answer")?;
     facts.nodes.get(node).and_then(|view| view.status.as_ref()).ok_or("it does not answer")?;
     let reply = async {
-        let host = observe::open(&session.world, inventory, &address).await?;
+        let host = observe::open(&session.fleet, inventory, &address).await?;
         let limit = session.timeout().max(PROGRAM_TIMEOUT);
         host.ask(&node_dir(&facts.root, node), &ControlRequest::Program, limit).await
     };

@@ -25,8 +25,8 @@ use crate::errors::CommandError;
 use crate::execution::operation;
 use crate::execution::operation::host_record::is_machine_id;
 use crate::execution::session::Session;
+use crate::hosts::fleet::HostDetails;
 use crate::hosts::observe::Scope;
-use crate::hosts::world::HostDetails;
 
 /// Maximum number of rounds. Each round adds the hosts that the previous one discovered.
 const ROUNDS_MAX: usize = 8;

@@ -14,8 +14,8 @@ use dkc_platform::retry::Retry;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::hosts::fleet::ControlClient;
 use crate::hosts::observe;
-use crate::hosts::world::ControlClient;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
@@ -193,7 +193,7 @@ impl<'s> FeedClient<'s> {
                 self.cluster_id = inventory.clusters.get(self.cluster).map(|cluster| cluster.id);
                 self.next_server = (self.next_server + 1) % nodes.len();
                 let open = async {
-                    let (host, dir) = observe::home_of(&self.session.world, &inventory, node).await?;
+                    let (host, dir) = observe::home_of(&self.session.fleet, &inventory, node).await?;
                     host.control(&dir).await
                 };
                 match open.await {

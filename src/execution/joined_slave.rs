@@ -7,14 +7,14 @@ use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::status::{JoinedSlave, joined_slaves};
 
 use crate::errors::{CommandError, codes};
-use crate::execution::operation::{self, world_error};
+use crate::execution::operation::{self, host_error};
 use crate::execution::session::Session;
+use crate::hosts::fleet::{Host, STEP_LIMIT, Script};
 use crate::hosts::observe;
-use crate::hosts::world::{Host, STEP_LIMIT, Script};
 
 /// Shell script that prints the process, the service manager and the directory of a slave.
 const FIND: &str =
-    concat!(include_str!("../hosts/world/scripts/in_container.sh"), include_str!("scripts/joined.sh"));
+    concat!(include_str!("../hosts/fleet/scripts/in_container.sh"), include_str!("scripts/joined.sh"));
 const END_PROCESS: &str = include_str!("scripts/end_process.sh");
 const MOVE: &str = include_str!("scripts/move_slave.sh");
 
@@ -32,7 +32,7 @@ async fn run_script(
     arguments: &[&str],
 ) -> Result<String, CommandError> {
     let script = Script::new(message, text, arguments, STEP_LIMIT);
-    Ok(host.must(script).await.map_err(world_error)?.text())
+    Ok(host.must(script).await.map_err(host_error)?.text())
 }
 
 /// Finds the running process of the slave with this UUID on the host.
@@ -105,7 +105,7 @@ pub(crate) async fn stop(
             format!("register host {address}"),
         ));
     }
-    let host = observe::open(&session.world, &inventory, &address).await.map_err(world_error)?;
+    let host = observe::open(&session.fleet, &inventory, &address).await.map_err(host_error)?;
     operation::pin_learned(session)?;
     let Some(Process { pid, manager, dir }) = process(&host, node, slave.node_uuid).await? else {
         return Err(refused(
@@ -125,7 +125,7 @@ pub(crate) async fn stop(
     }
     session.confirm("Apply?")?;
     match manager {
-        Some(manager) => operation::stop_service(&host, manager, &dir).await.map_err(world_error),
+        Some(manager) => operation::stop_service(&host, manager, &dir).await.map_err(host_error),
         None => run_script(&host, "stop", END_PROCESS, &[&pid]).await.map(drop),
     }
 }

@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
-use crate::hosts::world::Secret;
+use crate::hosts::fleet::Secret;
 
 /// Maximum length of the first line of a passphrase file.
 const PASSPHRASE_MAX_BYTES: usize = 4096;

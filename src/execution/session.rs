@@ -14,7 +14,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::planning::{Detail, Plan, Screen, Target};
 
 use crate::errors::{Advice, CommandError, Exit, changes, codes, remedy};
-use crate::hosts::world::{HostDetails, World};
+use crate::hosts::fleet::{Fleet, HostDetails};
 use crate::interrupt::Interrupt;
 use crate::local::store::{InventoryGuard, Store};
 use crate::ui::{Answer, Format, HostNames, Listing, Ui};
@@ -66,7 +66,7 @@ pub struct Session {
     /// Set inside a data prompt, where each line is a subcommand of `data`.
     pub data_prompt: Option<DataPrompt>,
     pub interrupt: Interrupt,
-    pub world: Arc<World>,
+    pub fleet: Arc<Fleet>,
     /// Whether questions may be asked. It is false in a batch and without a terminal.
     pub is_interactive: bool,
     /// Whether the session is inside a playground. The prompt shows this.
@@ -97,7 +97,7 @@ impl Session {
     ) -> Session {
         Session {
             store,
-            world: Arc::new(World::new(Arc::new(ui.clone()))),
+            fleet: Arc::new(Fleet::new(Arc::new(ui.clone()))),
             ui,
             defaults: settings.clone(),
             settings,
@@ -118,18 +118,18 @@ impl Session {
 
     /// Closes the connections to hosts.
     pub async fn close(&mut self) {
-        self.world.close().await;
+        self.fleet.close().await;
     }
 
     /// Loads the current inventory. It takes no lock, so a reader never waits for a writer.
     pub fn inventory(&self) -> Result<Inventory, CommandError> {
         let inventory = self.store.load()?;
-        self.world.know_jump_hosts(inventory.jump_pins());
-        self.world.know_hosts(self.store.host_details()?);
-        if let Some(ports) = self.world.node_ports() {
+        self.fleet.know_jump_hosts(inventory.jump_pins());
+        self.fleet.know_hosts(self.store.host_details()?);
+        if let Some(ports) = self.fleet.node_ports() {
             ports.know(&inventory);
         }
-        self.world.set_inventory_id(self.store.id());
+        self.fleet.set_inventory_id(self.store.id());
         if self.is_interactive {
             *self.ui.host_names() = HostNames::of(&inventory);
         }
@@ -138,13 +138,13 @@ impl Session {
 
     /// Returns a host's details as of the last load of the inventory, or as they were noted since.
     pub(crate) fn host_details(&self, address: &HostAddress) -> HostDetails {
-        self.world.details_of(address)
+        self.fleet.details_of(address)
     }
 
     /// Uses these details from now on. They are kept if the command saves an inventory that has the host.
     pub(crate) fn note_host(&self, address: &HostAddress, details: HostDetails) {
         self.store.note_host(address, details.clone());
-        self.world.know_host(address, details);
+        self.fleet.know_host(address, details);
     }
 
     /// Locks the inventory for a change. Other operators can see who holds the lock.

@@ -31,7 +31,7 @@ impl StoredNamespaces {
         let mut stored = StoredNamespaces::default();
         for some in servers.chunks(observe::WIDTH) {
             let query = async |node| {
-                let (host, dir) = observe::home_of(&session.world, inventory, node).await?;
+                let (host, dir) = observe::home_of(&session.fleet, inventory, node).await?;
                 let mut client = host.control(&dir).await?;
                 client.ask(&ControlRequest::Namespaces, session.timeout()).await
             };
@@ -55,7 +55,7 @@ pub(crate) async fn layout_record(
     cluster: &ClusterName,
 ) -> Option<LayoutRecord> {
     for node in inventory.servers_of(cluster) {
-        if let Ok((host, dir)) = observe::home_of(&session.world, inventory, &node).await
+        if let Ok((host, dir)) = observe::home_of(&session.fleet, inventory, &node).await
             && let Ok(mut client) = host.control(&dir).await
             && let Ok(reply) =
                 client.ask(&ControlRequest::Layout(LayoutRequest::Status), session.timeout()).await

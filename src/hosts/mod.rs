@@ -1,4 +1,4 @@
-//! Reaches hosts. `world` holds the connections, and `observe` collects facts through them.
+//! Reaches hosts. `fleet` holds the connections, and `observe` collects facts through them.
 
+pub mod fleet;
 pub mod observe;
-pub mod world;

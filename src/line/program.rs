@@ -12,7 +12,7 @@ use super::{batch, environment, repl, runner, shell_completion};
 use crate::commands;
 use crate::errors::{CommandError, Exit};
 use crate::execution::session::Session;
-use crate::hosts::world;
+use crate::hosts::fleet;
 use crate::interrupt::Interrupt;
 use crate::local::store::Store;
 use crate::services::backup_node::access::NodeAccess;
@@ -29,7 +29,7 @@ pub fn main() -> ExitCode {
     environment::trim_variables();
     dkc_platform::names::keep_to_files();
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    if let Some(status) = world::askpass::run_if_helper(&arguments) {
+    if let Some(status) = fleet::askpass::run_if_helper(&arguments) {
         return status;
     }
     if let Some(status) = super::stand_ins::run_if_named(&arguments) {
@@ -38,7 +38,7 @@ pub fn main() -> ExitCode {
     if let Some(rest) = daemon_arguments(&arguments) {
         return match dkc_load::subprocess::asked(&rest) {
             Some(load) => dkc_load::subprocess::main(load),
-            None if rest == [world::connection_test::WORD] => world::connection_test::main(),
+            None if rest == [fleet::connection_test::WORD] => fleet::connection_test::main(),
             None if rest == [dkc_cluster::backup_node::SERVICE_ARGUMENT] => backup_node::service::main(),
             None if rest.len() > 1 && rest[0] == dkc_cluster::backup_node::SERVICE_ARGUMENT => {
                 backup_node::service::audit::main(&rest[1])

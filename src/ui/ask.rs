@@ -14,7 +14,7 @@ use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use parking_lot::Mutex;
 
 use super::Ui;
-use crate::hosts::world::{Asker, Secret};
+use crate::hosts::fleet::{Asker, Secret};
 
 /// How often a waiting question checks for Ctrl-C.
 const INTERRUPT_CHECK_MS: u16 = 100;

@@ -51,7 +51,7 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     lab.sh("h5", "systemctl is-enabled dkcd@c0-slave1000000.service").ok();
     // To this machine, h5 is a container. Its unit must not pass for a slave with the same name here.
     let find = [
-        include_str!("../../src/hosts/world/scripts/in_container.sh"),
+        include_str!("../../src/hosts/fleet/scripts/in_container.sh"),
         include_str!("../../src/execution/scripts/joined.sh"),
     ];
     let words = ["-c", &find.concat(), "sh", "another-uuid", "c0-slave1000000"];

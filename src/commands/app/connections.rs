@@ -16,9 +16,9 @@ use crate::commands::register::NewPassword;
 use crate::commands::status::client_address;
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
+use crate::hosts::fleet::connection_test::{ConnectionTest, TestResult, public_anchors_path};
+use crate::hosts::fleet::{HostError, STEP_LIMIT, Script};
 use crate::hosts::observe::{self, WIDTH};
-use crate::hosts::world::connection_test::{ConnectionTest, TestResult, public_anchors_path};
-use crate::hosts::world::{STEP_LIMIT, Script, WorldError};
 use crate::ui::Listing;
 
 /// One pair as its clients see it. This is also the document of `-o json`.
@@ -173,8 +173,8 @@ impl Connection {
         session: &Session,
         inventory: &Inventory,
         dir: &str,
-    ) -> Result<TestResult, WorldError> {
-        let host = observe::open(&session.world, inventory, &self.host).await?;
+    ) -> Result<TestResult, HostError> {
+        let host = observe::open(&session.fleet, inventory, &self.host).await?;
         if let Some(path) = &mut self.ca_file {
             let arguments = [path.as_str()];
             let found =

@@ -324,7 +324,7 @@ pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<()
     let (mut edited, observed) = observe(session, MODIFY, &app, edited).await?;
     if old == OldPassword::Drop && edited.is_changed {
         for (node, figures) in
-            operation::figures_of(&session.world, &inventory, &observed, slaves.clone()).await
+            operation::figures_of(&session.fleet, &inventory, &observed, slaves.clone()).await
         {
             if let connections @ 1.. = figures.old_password_connections {
                 let connections = count(connections, "connection");

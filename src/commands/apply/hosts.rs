@@ -80,14 +80,14 @@ pub(crate) async fn resolve(
     }
     let named =
         Vec::from_iter(names.into_iter().zip(hosts.add(session, wanted, |host| host.node_port.is_some())?));
-    hosts.log_in(session, &session.world).await;
+    hosts.log_in(session, &session.fleet).await;
     // The plan decides about a host that is down, because `--allow-silent` may apply.
     for (address, view) in hosts.take_silent() {
         if matches!(view, HostView::Silent { kind: Silence::Login | Silence::HostKeyUnknown, .. }) {
             return Err(hosts.refusal("apply", &address, view));
         }
     }
-    hosts.settle(session, &session.world).await?;
+    hosts.settle(session, &session.fleet).await?;
     spec.rename_hosts(&named.into_iter().map(|(name, host)| (name, hosts.address(&host))).gather());
     Ok(hosts)
 }

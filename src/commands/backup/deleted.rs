@@ -99,8 +99,8 @@ pub(super) async fn correct(
     }
     // A later time is from a backup that an earlier release has made without recording its place.
     let deleted_s = (taken_at_ms / 1000 + 1)..=(deleted_ms / 1000);
-    let (world, mut unaware, mut outdated) = (&session.world, servers.len(), Vec::new());
-    for (server, figures) in operation::figures_of(world, &inventory, &observed, servers).await {
+    let (fleet, mut unaware, mut outdated) = (&session.fleet, servers.len(), Vec::new());
+    for (server, figures) in operation::figures_of(fleet, &inventory, &observed, servers).await {
         if figures.last_backup_s.is_some_and(|time_s| deleted_s.contains(&time_s)) {
             outdated.push(server);
         } else {
@@ -108,7 +108,7 @@ pub(super) async fn correct(
         }
     }
     let replies =
-        ask_running(world, &inventory, &observed, outdated, &ControlRequest::BackupDone { taken_at_ms })
+        ask_running(fleet, &inventory, &observed, outdated, &ControlRequest::BackupDone { taken_at_ms })
             .await;
     if replies.iter().filter(|(_, reply)| matches!(reply, ControlReply::Ok)).count() < unaware {
         session.ui.warn(&format!(

@@ -21,8 +21,8 @@ use crate::errors::CommandError;
 use crate::execution::operation::host_record::backups::RecordHosts;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
+use crate::hosts::fleet::{HostError, STEP_LIMIT, Script};
 use crate::hosts::observe::home_of;
-use crate::hosts::world::{STEP_LIMIT, Script, WorldError};
 use crate::services::backup_node::{self, place};
 use dkc_archive::BackupLocation;
 
@@ -130,7 +130,7 @@ impl NodeChange {
         let Some(mut record) = edited.inventory.backup_node_of(cluster) else { return Ok(change) };
         let installed = before.backup_node_of(cluster).map(|former| former.node());
         let on_host = match installed.filter(|node| observed.node(node).is_some()) {
-            Some(node) => read_secrets(session, before, &node).await.map_err(operation::world_error)?,
+            Some(node) => read_secrets(session, before, &node).await.map_err(operation::host_error)?,
             None => None,
         };
         let (former, known) =
@@ -236,7 +236,7 @@ impl NodeChange {
         let Some(approved) = operation::approve(session, plan, changes).await? else { return Ok(()) };
         if let Some((record, secrets)) = &self.wanted {
             if self.needs_grant {
-                place::grant(&session.world, &inventory, &record.node(), &record.settings.to, secrets)
+                place::grant(&session.fleet, &inventory, &record.node(), &record.settings.to, secrets)
                     .await?;
             }
             session.store.save_backup_secrets(record, secrets)?;
@@ -254,8 +254,8 @@ impl NodeChange {
         let (inventory, node) = (session.inventory()?, record.node());
         if self.former.as_ref().is_some_and(|former| former.must_start_over(record)) {
             let mut client =
-                proof::connect(session, &inventory, &node).await.map_err(operation::world_error)?;
-            backup_node::start_over(&mut client).await.map_err(operation::world_error)?;
+                proof::connect(session, &inventory, &node).await.map_err(operation::host_error)?;
+            backup_node::start_over(&mut client).await.map_err(operation::host_error)?;
         }
         if !self.is_awaited {
             session.ui.say(&format!(
@@ -309,7 +309,7 @@ impl NodeChange {
             servers.retain(|node| observed.node(node).is_some_and(|view| view.status.is_some()));
             servers.truncate(TOLD_SERVERS_MAX);
             let forget = FeedRequest::Forget(consumer_name(old)).to_control();
-            operation::ask_running(&session.world, inventory, observed, servers, &forget).await;
+            operation::ask_running(&session.fleet, inventory, observed, servers, &forget).await;
         }
         if self.needs_grant || wanted.is_none() {
             place::withdraw(cluster.id, old, wanted.map(|(_, secrets)| secrets)).await?;
@@ -323,9 +323,9 @@ pub(super) async fn read_secrets(
     session: &Session,
     inventory: &Inventory,
     node: &NodeName,
-) -> Result<Option<Secrets>, WorldError> {
+) -> Result<Option<Secrets>, HostError> {
     const ACTION: &str = "read the secrets of the backup node";
-    let (host, dir) = home_of(&session.world, inventory, node).await?;
+    let (host, dir) = home_of(&session.fleet, inventory, node).await?;
     let path = format!("{dir}/{SECRETS_FILE}");
     let output =
         host.run_as_owner(&dir, Script::new(ACTION, READ_IF_PRESENT, &[path.as_str()], STEP_LIMIT)).await?;

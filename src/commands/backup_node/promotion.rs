@@ -55,7 +55,7 @@ async fn set_up_like(
     let old_host = old_host.filter(|host| observed.facts(host).is_some());
     let mut inherited = session.store.backup_secrets(former)?;
     if inherited.is_none() && old_host.is_some() {
-        inherited = read_secrets(session, &inventory, &node).await.map_err(operation::world_error)?;
+        inherited = read_secrets(session, &inventory, &node).await.map_err(operation::host_error)?;
     }
     if inherited.is_none() {
         session.ui.warn(&format!(

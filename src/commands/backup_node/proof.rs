@@ -11,8 +11,8 @@ use dkc_platform::retry::Retry;
 
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
+use crate::hosts::fleet::{ControlClient, HostError};
 use crate::hosts::observe::home_of;
-use crate::hosts::world::{ControlClient, WorldError};
 use crate::services::backup_node;
 
 const IDLE_LIMIT: Duration = Duration::from_secs(180);
@@ -22,8 +22,8 @@ pub(super) async fn connect(
     session: &Session,
     inventory: &Inventory,
     node: &NodeName,
-) -> Result<ControlClient, WorldError> {
-    let (host, dir) = home_of(&session.world, inventory, node).await?;
+) -> Result<ControlClient, HostError> {
+    let (host, dir) = home_of(&session.fleet, inventory, node).await?;
     host.control(&dir).await
 }
 
@@ -31,7 +31,7 @@ pub(super) async fn read_report(
     session: &Session,
     inventory: &Inventory,
     node: &NodeName,
-) -> Result<Option<Report>, WorldError> {
+) -> Result<Option<Report>, HostError> {
     backup_node::report(&mut connect(session, inventory, node).await?).await
 }
 

@@ -23,8 +23,8 @@ use tokio::process::{Child, Command};
 use super::{bench_error, namespace};
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::hosts::world::Host;
-use crate::hosts::world::local::LocalHost;
+use crate::hosts::fleet::Host;
+use crate::hosts::fleet::local::LocalHost;
 use crate::local::authority::{Authority, Subject};
 
 /// Time allowed for the slave to connect to the servers. It listens immediately, and each connection takes

@@ -12,8 +12,8 @@ use super::{Args, bench_error};
 use crate::errors::{CommandError, Exit};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::hosts::fleet::{HostError, Script};
 use crate::hosts::observe;
-use crate::hosts::world::{Script, WorldError};
 
 /// Time allowed beyond the load's duration, for connecting and for the last replies.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(60);
@@ -92,11 +92,11 @@ pub(super) async fn run_on_host(
 ) -> Result<(String, LoadResult), CommandError> {
     let inventory = session.inventory()?;
     let is_requested = |host: &HostAddress| slaves.iter().any(|slave| &slave.host == host);
-    session.world.expect(inventory.hosts.iter().filter(|(host, _)| is_requested(host)));
-    session.world.meet(inventory.hosts.iter().filter(|(host, _)| is_requested(host))).await;
+    session.fleet.expect(inventory.hosts.iter().filter(|(host, _)| is_requested(host)));
+    session.fleet.meet(inventory.hosts.iter().filter(|(host, _)| is_requested(host))).await;
     let mut silent = Vec::new();
     for slave in slaves {
-        let opened = observe::root_of(&session.world, &inventory, &slave.host).await;
+        let opened = observe::root_of(&session.fleet, &inventory, &slave.host).await;
         operation::pin_learned(session)?;
         match opened {
             Ok((host, root)) => {
@@ -115,7 +115,7 @@ pub(super) async fn run_on_host(
 }
 
 async fn run_next_to_slave(
-    host: &crate::hosts::world::Host,
+    host: &crate::hosts::fleet::Host,
     root: &str,
     args: &Args,
     slave: &SlaveOnHost,
@@ -130,7 +130,7 @@ async fn run_next_to_slave(
     let base_error = || bench_error(format!("bench next to slave {} on {}", slave.id, slave.host));
     let output = match host.must(script).await {
         Ok(output) => output,
-        Err(WorldError::Failed { status: STATUS_USAGE, .. }) => {
+        Err(HostError::Failed { status: STATUS_USAGE, .. }) => {
             return Err(base_error()
                 .cause("the program installed there is an earlier release that lacks bench or one of these options")
                 .now("no request was sent")

@@ -18,8 +18,8 @@ use crate::commands::launch::hosts::NewHostArgs;
 use crate::errors::{CommandError, codes};
 use crate::execution::new_hosts::{Destination, HostRef, NewHosts, split_user};
 use crate::execution::session::Session;
+use crate::hosts::fleet::Fleet;
 use crate::hosts::observe::{self, Scope};
-use crate::hosts::world::World;
 use crate::words::target::{Kind, Resolver, SelectorMatches};
 
 pub(crate) struct UnregisteredHosts {
@@ -28,17 +28,17 @@ pub(crate) struct UnregisteredHosts {
     logins: BTreeMap<HostAddress, Host>,
     /// For each host whose name resembles a registered one, the error that suggests that name.
     misspellings: BTreeMap<HostAddress, CommandError>,
-    world: World,
+    fleet: Fleet,
 }
 
 impl UnregisteredHosts {
     pub(crate) fn none(session: &Session) -> UnregisteredHosts {
-        let world = World::new(Arc::new(session.ui.clone()));
+        let fleet = Fleet::new(Arc::new(session.ui.clone()));
         UnregisteredHosts {
             silent: BTreeMap::new(),
             logins: BTreeMap::new(),
             misspellings: BTreeMap::new(),
-            world,
+            fleet,
         }
     }
 
@@ -69,11 +69,11 @@ impl UnregisteredHosts {
             }
             added.push((host, unknown));
         }
-        self.world.know_jump_hosts(inventory.jump_pins());
-        self.world.know_hosts(session.store.host_details()?);
-        hosts.log_in(session, &self.world).await;
+        self.fleet.know_jump_hosts(inventory.jump_pins());
+        self.fleet.know_hosts(session.store.host_details()?);
+        hosts.log_in(session, &self.fleet).await;
         self.silent = hosts.take_silent();
-        hosts.settle(session, &self.world).await?;
+        hosts.settle(session, &self.fleet).await?;
         let edited = hosts.edit(inventory).inventory;
         for (host, unknown) in added {
             let address = hosts.address(&host);
@@ -92,15 +92,15 @@ impl UnregisteredHosts {
     }
 
     /// Returns the connections through which to reach a new or registered host.
-    pub(crate) fn world_of<'a>(&'a self, session: &'a Session, host: &HostAddress) -> &'a World {
-        if self.logins.contains_key(host) { &self.world } else { &session.world }
+    pub(crate) fn fleet_of<'a>(&'a self, session: &'a Session, host: &HostAddress) -> &'a Fleet {
+        if self.logins.contains_key(host) { &self.fleet } else { &session.fleet }
     }
 
     /// Adds the hosts to this copy of the inventory, and observes them.
     pub(crate) async fn observe(&self, inventory: &mut Inventory, mut scope: Scope) -> ObservedState {
         inventory.hosts.extend(self.logins.clone());
         scope.hosts.retain(|host| !self.silent.contains_key(host));
-        let mut observed = observe::observe(&self.world, inventory, &scope).await;
+        let mut observed = observe::observe(&self.fleet, inventory, &scope).await;
         observed.hosts.extend(self.silent.clone());
         observed
     }
@@ -135,7 +135,7 @@ impl UnregisteredHosts {
         session: &Session,
         observed: &ObservedState,
     ) -> Result<(), CommandError> {
-        self.world.close().await;
+        self.fleet.close().await;
         for (host, error) in self.misspellings {
             if let Some(HostView::Silent { kind, message }) = observed.hosts.get(&host)
                 && matches!(kind, Silence::Unreachable | Silence::Timeout | Silence::Other)

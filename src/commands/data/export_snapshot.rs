@@ -10,9 +10,9 @@ use dkc_inventory::model::{Inventory, NodeName};
 
 use super::server::{self, Server};
 use crate::errors::{CommandError, codes, remedy};
-use crate::execution::operation::{SNAPSHOT_TIMEOUT, new_snapshot_id, world_error};
+use crate::execution::operation::{SNAPSHOT_TIMEOUT, host_error, new_snapshot_id};
 use crate::execution::session::Session;
-use crate::hosts::world::ControlClient;
+use crate::hosts::fleet::ControlClient;
 
 /// Time allowed for one page, long enough for a slow link.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -107,9 +107,8 @@ impl Snapshot<'_> {
             let source_server = NodeName::Server(self.cluster.clone(), source_server.number);
             let client = match self.clients.entry(source_server.clone()) {
                 Entry::Occupied(open) => open.into_mut(),
-                Entry::Vacant(entry) => entry.insert(
-                    server::open(self.session, inventory, &source_server).await.map_err(world_error)?,
-                ),
+                Entry::Vacant(entry) => entry
+                    .insert(server::open(self.session, inventory, &source_server).await.map_err(host_error)?),
             };
             let mut cursor = None;
             loop {
@@ -119,7 +118,7 @@ impl Snapshot<'_> {
                     namespace: namespace.clone(),
                     cursor,
                 };
-                let reply = client.ask(&request, PAGE_TIMEOUT).await.map_err(world_error)?;
+                let reply = client.ask(&request, PAGE_TIMEOUT).await.map_err(host_error)?;
                 let ControlReply::CutPage(Some(page)) = server::check_reply(self.cluster, reply)? else {
                     return Err(lost(format!(
                         "{source_server} has restarted, or the export has paused for too long"

@@ -25,7 +25,7 @@ use zeroize::Zeroizing;
 use crate::errors::{CommandError, codes};
 use crate::execution::passphrase;
 use crate::execution::session::Session;
-use crate::hosts::world::Secret;
+use crate::hosts::fleet::Secret;
 
 const MAGIC: &[u8; 8] = b"dkc-enc1";
 /// PBKDF2 iterations. One guess of the passphrase costs about a third of a second on one core.

@@ -18,8 +18,8 @@ use super::quoted;
 use crate::errors::{Advice, CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::hosts::fleet::{ControlClient, HostError};
 use crate::hosts::observe;
-use crate::hosts::world::{ControlClient, WorldError};
 pub(super) use crate::ui::word;
 
 /// Time to wait for a reply. It exceeds the server's request deadline, so that the server's own timeout error
@@ -64,7 +64,7 @@ impl Server {
                     });
                 }
                 Err(error) => {
-                    is_stopped &= matches!(error, WorldError::NoDaemon { .. });
+                    is_stopped &= matches!(error, HostError::NoDaemon { .. });
                     failures.push(format!("{node} on {address}: {error}"));
                 }
             }
@@ -185,7 +185,7 @@ impl Server {
         &mut self,
         request: &ControlRequest,
         timeout: Duration,
-    ) -> Result<ControlReply, WorldError> {
+    ) -> Result<ControlReply, HostError> {
         self.client.ask(request, timeout).await
     }
 
@@ -273,8 +273,8 @@ pub(crate) async fn open(
     session: &Session,
     inventory: &Inventory,
     node: &NodeName,
-) -> Result<ControlClient, WorldError> {
-    let (host, dir) = observe::home_of(&session.world, inventory, node).await?;
+) -> Result<ControlClient, HostError> {
+    let (host, dir) = observe::home_of(&session.fleet, inventory, node).await?;
     let mut client = host.control(&dir).await?;
     // A forwarded socket opens even if no daemon listens behind it. Only a reply proves that one does.
     client.ask(&ControlRequest::STATUS, session.timeout()).await?;

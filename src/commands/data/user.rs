@@ -161,7 +161,7 @@ async fn require_new_slaves(session: &Session, server: &Server) -> Result<(), Co
     let mut slaves = inventory.node_names();
     slaves.retain(|node| node.cluster() == cluster && !node.is_server());
     let observed = observe::observe(
-        &session.world,
+        &session.fleet,
         &inventory,
         &Scope::of(inventory.hosts_of(&slaves), session.timeout()),
     )

@@ -12,8 +12,8 @@ use crate::execution::discovery::{is_free_name, read_records};
 use crate::execution::operation;
 use crate::execution::operation::host_record::{FoundRoot, RecordedHost, find_roots};
 use crate::execution::session::Session;
+use crate::hosts::fleet::HostDetails;
 use crate::hosts::observe::{self, Scope};
-use crate::hosts::world::HostDetails;
 use crate::ui::word;
 
 pub(crate) struct NamedHosts {
@@ -66,8 +66,8 @@ impl NamedHosts {
         command: Option<&str>,
     ) -> Result<bool, CommandError> {
         let host =
-            observe::open(&session.world, &self.inventory, address).await.map_err(operation::world_error)?;
-        let mut roots = find_roots(&host).await.map_err(operation::world_error)?;
+            observe::open(&session.fleet, &self.inventory, address).await.map_err(operation::host_error)?;
+        let mut roots = find_roots(&host).await.map_err(operation::host_error)?;
         roots.retain(|root| root.path != facts.root || root.owner != facts.user);
         let Some(entry) = self.inventory.hosts.get_mut(address).filter(|_| !roots.is_empty()) else {
             return Ok(false);
@@ -137,7 +137,7 @@ impl NamedHosts {
             Some(name.unwrap_or(typed_name)).filter(|name| name != address || ssh_address.is_some());
         entry.zone.clone_from(&recorded.zone);
         if typed != address {
-            session.world.rename(typed, address).await;
+            session.fleet.rename(typed, address).await;
         }
         let name = ssh_address.as_ref().and(entry.ssh_alias.clone());
         session.note_host(address, HostDetails { name, ssh_address, ..details });

@@ -15,9 +15,9 @@ use super::since::Since;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::hosts::fleet::follow::FOLLOW_LIMIT;
+use crate::hosts::fleet::{HostError, Script};
 use crate::hosts::observe;
-use crate::hosts::world::follow::FOLLOW_LIMIT;
-use crate::hosts::world::{Script, WorldError};
 use crate::ui::Format;
 
 /// Maximum number of nodes that can be followed at once.
@@ -87,8 +87,8 @@ async fn follow(
     nodes: &[&NodeName],
     lines: u32,
     since: Option<SystemTime>,
-) -> Result<(), WorldError> {
-    let (host, root) = observe::root_of(&session.world, inventory, address).await?;
+) -> Result<(), HostError> {
+    let (host, root) = observe::root_of(&session.fleet, inventory, address).await?;
     let mut arguments = vec![lines.to_string()];
     for node in nodes {
         arguments.extend([node.to_string(), node_dir(&root, node)]);

@@ -14,8 +14,8 @@ use self::since::{Since, parse_since};
 use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::hosts::fleet::{Fleet, HostError};
 use crate::hosts::observe;
-use crate::hosts::world::{World, WorldError};
 use crate::ui::{Format, Listing, numbers};
 use crate::words::arguments::NodeTarget;
 use crate::words::syntax::{Context, Outline, Syntax};
@@ -85,7 +85,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     }
     operation::connect(session, &inventory, &nodes).await;
     let read = async |node| {
-        let mut log = read(&session.world, &inventory, node, args.lines).await?;
+        let mut log = read(&session.fleet, &inventory, node, args.lines).await?;
         let (all, mut filter) = (log.lines.len(), Since::new(args.since));
         log.lines.retain(|line| filter.admits(line));
         if args.since.is_some() && log.lines.len() == all && all == args.lines as usize {
@@ -152,12 +152,12 @@ fn selected_nodes(
 
 /// Reads the last `lines` lines of a node's log.
 pub(crate) async fn read(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     node: &NodeName,
     lines: u32,
-) -> Result<Log, WorldError> {
-    let (host, dir) = observe::home_of(world, inventory, node).await?;
+) -> Result<Log, HostError> {
+    let (host, dir) = observe::home_of(fleet, inventory, node).await?;
     let (lines, place) = operation::log(&host, &dir, lines).await;
     Ok(Log { node: node.to_string(), host: host.address().to_string(), place, lines })
 }

@@ -62,7 +62,7 @@ impl ClusterView {
     ) -> Result<Result<LayoutRecord, String>, CommandError> {
         let servers = layout::servers(&self.inventory, &self.observed, &self.cluster)
             .map_err(operation::refused(VERB))?;
-        let asking = operation::ask_layout(&session.world, &self.inventory, &servers, &request);
+        let asking = operation::ask_layout(&session.fleet, &self.inventory, &servers, &request);
         match session.interrupt.until_ctrl_c(asking).await? {
             Ok(record) => Ok(Ok(record)),
             Err(LayoutError::Refused(reason)) => Ok(Err(reason)),
@@ -101,7 +101,7 @@ impl ClusterView {
         let ClusterView { cluster, inventory, observed, .. } = self;
         let servers = inventory.servers_of(cluster);
         let answers = operation::ask_running(
-            &session.world,
+            &session.fleet,
             inventory,
             observed,
             servers,
@@ -144,7 +144,7 @@ impl ClusterView {
         let ids = std::iter::once(cluster).chain(&self.partner).flat_map(|name| inventory.proxies_of(name));
         let slaves = ids.filter_map(|id| inventory.slave_node(id)).collect();
         for answer in
-            operation::ask_running(&session.world, inventory, observed, slaves, &ControlRequest::Crossings)
+            operation::ask_running(&session.fleet, inventory, observed, slaves, &ControlRequest::Crossings)
                 .await
         {
             if let (NodeName::Slave(_, id), ControlReply::Crossings(pairs)) = answer {

@@ -128,7 +128,7 @@ impl ScratchStore {
         let host =
             inventory.host_of(node).ok_or_else(|| CommandError::bug("the scratch store has no host"))?;
         let (_, dir) =
-            observe::home_of(&self.session.world, &inventory, node).await.map_err(scratch_error)?;
+            observe::home_of(&self.session.fleet, &inventory, node).await.map_err(scratch_error)?;
         Ok(Endpoint { host, dir })
     }
 

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::parse_config;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::hosts::world::names::with_alias_users;
+use crate::hosts::fleet::names::with_alias_users;
 use crate::words::arguments::{NewCluster, NewClusterSettings};
 
 #[derive(Debug, clap::Args)]

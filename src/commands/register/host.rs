@@ -5,7 +5,7 @@ use dkc_inventory::edit::{self, RegisterHosts};
 
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::hosts::world::names::with_alias_users;
+use crate::hosts::fleet::names::with_alias_users;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

@@ -70,9 +70,9 @@ impl Servers {
             ReplicaRequest::ReadEntry { .. } | ReplicaRequest::SkipEntry { .. } => REQUEST_TIMEOUT,
         };
         let node = NodeName::Server(self.cluster.clone(), number);
-        let home = observe::home_of(&session.world, &self.inventory, &node).await;
-        let (host, dir) = home.map_err(operation::world_error)?;
-        let mut control = host.control(&dir).await.map_err(operation::world_error)?;
+        let home = observe::home_of(&session.fleet, &self.inventory, &node).await;
+        let (host, dir) = home.map_err(operation::host_error)?;
+        let mut control = host.control(&dir).await.map_err(operation::host_error)?;
         let unknown = |reason: String| {
             CommandError::new(&codes::OUTCOME_UNKNOWN, format!("{}: No.{number}: {reason}", self.verb))
                 .next(format!("status cluster -n {}", self.cluster))

@@ -178,7 +178,7 @@ async fn add_nodes(
         }
     }
     let present: Vec<NodeName> = nodes.iter().filter(|node| observed.node(node).is_some()).cloned().collect();
-    let read = |node| logs::read(&session.world, inventory, node, lines);
+    let read = |node| logs::read(&session.fleet, inventory, node, lines);
     let (logs, failures) = operation::ask_each(session, &present, read).await?;
     for (node, log) in logs {
         archive.add(&format!("nodes/{node}/log.txt"), &format!("{}\n{}\n", log.place, log.lines.join("\n")));

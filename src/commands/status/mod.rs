@@ -322,7 +322,7 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     drop(waiting);
     let of_slaves = wanted.slaves.iter().filter_map(|id| Some(&inventory.slaves.get(id)?.cluster));
     let names = Vec::from_iter(wanted.clusters.iter().chain(of_slaves).cloned().gather::<BTreeSet<_>>());
-    let details = operation::details(&session.world, &inventory, &observed, &names).await;
+    let details = operation::details(&session.fleet, &inventory, &observed, &names).await;
     let (mut clusters, mut slaves, mut problems) = (Vec::new(), Vec::new(), BTreeMap::new());
     let mut backup_nodes = Vec::new();
     for name in names {
@@ -343,7 +343,7 @@ async fn report_once(session: &mut Session, args: &Args) -> Result<(), CommandEr
     let unknown = wanted.joined.iter().flat_map(|name| unknown_slaves(&inventory, &observed, name)).collect();
     let nodes = inventory.node_names().into_iter().filter(|node| args.long && wanted.shows(node)).collect();
     let replies =
-        operation::ask_running(&session.world, &inventory, &observed, nodes, &ControlRequest::Workers);
+        operation::ask_running(&session.fleet, &inventory, &observed, nodes, &ControlRequest::Workers);
     let rollback =
         |name: &ClusterName| Some((name.to_string(), RollbackReport::of(&inventory, &observed, name)?));
     let rollbacks = wanted.clusters.iter().filter_map(rollback).gather();

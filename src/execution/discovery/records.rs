@@ -11,8 +11,8 @@ use dkc_inventory::observed::HostFacts;
 
 use crate::execution::operation::host_record::{HostRecord, RecordedHost};
 use crate::execution::session::Session;
+use crate::hosts::fleet::HostDetails;
 use crate::hosts::observe;
-use crate::hosts::world::HostDetails;
 
 /// Returns the records of the clusters that have nodes on a host. Earlier releases left none.
 pub(crate) async fn read_records(
@@ -26,7 +26,7 @@ pub(crate) async fn read_records(
     if clusters.is_empty() {
         return Vec::new();
     }
-    let Ok(host) = observe::open(&session.world, logins, address).await else { return Vec::new() };
+    let Ok(host) = observe::open(&session.fleet, logins, address).await else { return Vec::new() };
     HostRecord::read(&host, &facts.root, &clusters).await.unwrap_or_default()
 }
 

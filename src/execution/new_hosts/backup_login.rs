@@ -3,7 +3,7 @@
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{DEFAULT_SSH_PORT, Host};
 
-use crate::hosts::world::alias_case::as_configured;
+use crate::hosts::fleet::alias_case::as_configured;
 use crate::local::store::Store;
 use crate::words::target::{Entity, Resolver};
 
@@ -47,7 +47,7 @@ fn ssh_arguments(store: &Store, name: &str) -> Option<Vec<String>> {
         "ControlPath=none".into(),
     ];
     options.extend((host.port != DEFAULT_SSH_PORT).then(|| format!("Port={}", host.port)));
-    options.extend(crate::hosts::world::options_of_every_connection(false));
+    options.extend(crate::hosts::fleet::options_of_every_connection(false));
     let mut arguments = Vec::from_iter(options.into_iter().flat_map(|option| ["-o".to_owned(), option]));
     arguments
         .extend(details.identity_file.iter().flat_map(|file| ["-i".to_owned(), file.display().to_string()]));

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use dkc_base::ids::{DEFAULT_NODE_PORT, HostAddress, NodeAddress};
 
+use crate::hosts::fleet::ssh_word::SshWord;
 use crate::hosts::observe::addresses::is_link_local;
-use crate::hosts::world::ssh_word::SshWord;
 
 /// A host's name, and the settings that the operator gave with it. dkc finds the other settings.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -32,10 +32,10 @@ use peers::Peers;
 use crate::errors::{CommandError, codes, remedy};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::hosts::fleet::names::SshAlias;
+pub(crate) use crate::hosts::fleet::ssh_word::split_user;
+use crate::hosts::fleet::{Fleet, HostDetails};
 use crate::hosts::observe::{self, WIDTH};
-use crate::hosts::world::names::SshAlias;
-pub(crate) use crate::hosts::world::ssh_word::split_user;
-use crate::hosts::world::{HostDetails, World};
 use crate::words::target::{Entity, Resolver};
 
 /// The most users of registered hosts to try. Many failed logins could get this machine banned.
@@ -193,31 +193,31 @@ impl NewHosts {
 
     /// Logs in to the new hosts and finds their addresses. Fails if a host does not let dkc in.
     pub(crate) async fn meet(&mut self, session: &Session, verb: &str) -> Result<(), CommandError> {
-        self.log_in(session, &session.world).await;
+        self.log_in(session, &session.fleet).await;
         if let Some((address, view)) = self.take_silent().pop_first() {
             return Err(self.refusal(verb, &address, view));
         }
-        self.settle(session, &session.world).await
+        self.settle(session, &session.fleet).await
     }
 
     /// Finds a login for each new host. [`NewHosts::take_silent`] has the failures.
-    pub(crate) async fn log_in(&mut self, session: &Session, world: &World) {
-        self.hosts.iter().for_each(|new| world.know_host(&new.address, new.details()));
+    pub(crate) async fn log_in(&mut self, session: &Session, fleet: &Fleet) {
+        self.hosts.iter().for_each(|new| fleet.know_host(&new.address, new.details()));
         let keys = self.hosts.iter().map(|new| async move {
-            if world.adopt_key_from_ssh(&new.address, &new.entry).await == Some(false) {
+            if fleet.adopt_key_from_ssh(&new.address, &new.entry).await == Some(false) {
                 session.ui.warn(&format!("{} presents another key than known_hosts has for it", new.name));
             }
         });
         run_all(keys).await;
-        world.meet(self.hosts.iter().map(|new| (&new.address, &new.entry))).await;
+        fleet.meet(self.hosts.iter().map(|new| (&new.address, &new.entry))).await;
         let of_cluster = self.users_of(self.members.iter());
         let own = Some(dkc_platform::names::user_name());
         let mut guesses = Vec::from_iter(own.clone());
         guesses.push(DEFAULT_USER.into());
         guesses.extend(self.users_of(self.inventory.hosts.keys()));
-        run_all(self.hosts.iter_mut().map(|new| new.try_keys(world, &of_cluster, &guesses))).await;
-        if world.is_interactive() {
-            self.try_passwords(world, &of_cluster, own).await;
+        run_all(self.hosts.iter_mut().map(|new| new.try_keys(fleet, &of_cluster, &guesses))).await;
+        if fleet.is_interactive() {
+            self.try_passwords(fleet, &of_cluster, own).await;
         }
     }
 
@@ -232,7 +232,7 @@ impl NewHosts {
     }
 
     /// Asks for passwords one host at a time, and stops at the first host that refuses them.
-    async fn try_passwords(&mut self, world: &World, of_cluster: &[String], own: Option<String>) {
+    async fn try_passwords(&mut self, fleet: &Fleet, of_cluster: &[String], own: Option<String>) {
         let waits =
             |new: &&mut Newcomer| matches!(new.contact, Contact::Refused { takes_password: true, .. });
         let mut waiting = Vec::from_iter(self.hosts.iter_mut().filter(waits));
@@ -243,12 +243,12 @@ impl NewHosts {
                 "{} accepts none of your keys. Log in as {own}, rather than {DEFAULT_USER}?",
                 first.name
             );
-            let user = if world.confirm(question).await { own } else { DEFAULT_USER.into() };
+            let user = if fleet.confirm(question).await { own } else { DEFAULT_USER.into() };
             unknown.iter_mut().for_each(|new| new.entry.user.clone_from(&user));
         }
-        world.expect(waiting.iter().map(|new| (&new.address, &new.entry)));
+        fleet.expect(waiting.iter().map(|new| (&new.address, &new.entry)));
         for new in waiting {
-            if !new.log_in(world, &new.entry.user.clone(), true).await {
+            if !new.log_in(fleet, &new.entry.user.clone(), true).await {
                 break;
             }
         }
@@ -273,10 +273,10 @@ impl NewHosts {
     }
 
     /// Gives each host that has answered the address at which its peers reach it.
-    pub(crate) async fn settle(&mut self, session: &Session, world: &World) -> Result<(), CommandError> {
+    pub(crate) async fn settle(&mut self, session: &Session, fleet: &Fleet) -> Result<(), CommandError> {
         let open = self.hosts.iter().filter_map(|new| new.open().map(|(host, survey)| (new, host, survey)));
         let peers =
-            Peers { world, inventory: &self.inventory, members: &self.members, network: self.network };
+            Peers { fleet, inventory: &self.inventory, members: &self.members, network: self.network };
         let addresses = peers.addresses(&Vec::from_iter(open)).await?;
         let mut owners = BTreeMap::new();
         let registered =
@@ -289,7 +289,7 @@ impl NewHosts {
                     .next("use one name for each machine, or choose other addresses with --network"));
             }
             if address != new.address && !self.inventory.hosts.contains_key(&address) {
-                world.rename(&new.address, &address).await;
+                fleet.rename(&new.address, &address).await;
             }
             // The port stays in the name only if it tells two hosts apart.
             if new.names().contains(&&address)
@@ -300,7 +300,7 @@ impl NewHosts {
             new.move_to(address);
         }
         for new in self.hosts.iter().filter(|new| !self.inventory.hosts.contains_key(&new.address)) {
-            world.know_host(&new.address, new.details());
+            fleet.know_host(&new.address, new.details());
             session.store.note_host(&new.address, new.details());
         }
         Ok(())

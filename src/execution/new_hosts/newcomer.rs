@@ -10,8 +10,8 @@ use dkc_inventory::observed::Silence;
 use super::destination::{Destination, HostSettings};
 use super::survey::Survey;
 use crate::errors::CommandError;
-use crate::hosts::world::names::SshAlias;
-use crate::hosts::world::{Host, HostDetails, World, WorldError};
+use crate::hosts::fleet::names::SshAlias;
+use crate::hosts::fleet::{Fleet, Host, HostDetails, HostError};
 
 /// A host that the inventory lacks.
 pub(crate) struct Newcomer {
@@ -34,10 +34,10 @@ pub(crate) enum Contact {
     Open(Host, Survey),
     /// No key was accepted. `takes_password` says whether sshd offers another way.
     Refused {
-        error: WorldError,
+        error: HostError,
         takes_password: bool,
     },
-    Failed(WorldError),
+    Failed(HostError),
 }
 
 impl Newcomer {
@@ -125,7 +125,7 @@ impl Newcomer {
     }
 
     /// Tries the known users and then the guesses, without a password.
-    pub(crate) async fn try_keys(&mut self, world: &World, of_cluster: &[String], guesses: &[String]) {
+    pub(crate) async fn try_keys(&mut self, fleet: &Fleet, of_cluster: &[String], guesses: &[String]) {
         let known = self.known_users(of_cluster);
         let default_user = [DEFAULT_USER.to_owned()];
         let guesses: &[String] = match (&self.wanted.settings.user, &self.configured_user) {
@@ -140,7 +140,7 @@ impl Newcomer {
                 continue;
             }
             tried.push(user);
-            self.log_in(world, user, false).await;
+            self.log_in(fleet, user, false).await;
             // Earlier releases always used the default user, and scripts may rely on that.
             let chosen = match &self.wanted.settings {
                 HostSettings { may_have_nodes: true, user: None, .. } => of_cluster,
@@ -149,8 +149,8 @@ impl Newcomer {
             let prefers_default = self.open().is_some_and(|(_, survey)| survey.has_default_user)
                 && !chosen.iter().any(|chosen| chosen == user)
                 && !tried.contains(&DEFAULT_USER);
-            if prefers_default && !self.log_in(world, DEFAULT_USER, false).await {
-                self.log_in(world, user, false).await;
+            if prefers_default && !self.log_in(fleet, DEFAULT_USER, false).await {
+                self.log_in(fleet, user, false).await;
             }
             match std::mem::replace(&mut self.contact, Contact::Untried) {
                 refused @ Contact::Refused { .. } => first_refusal = first_refusal.or(Some((user, refused))),
@@ -160,7 +160,7 @@ impl Newcomer {
         if let Some((user, refused)) = first_refusal {
             (self.entry.user, self.contact) = (user.to_owned(), refused);
         }
-        if let Contact::Refused { error: WorldError::Silent { message, .. }, .. } = &mut self.contact
+        if let Contact::Refused { error: HostError::Silent { message, .. }, .. } = &mut self.contact
             && tried.len() > 1
         {
             message.push_str(&format!("; tried the users {}", tried.join(", ")));
@@ -168,15 +168,15 @@ impl Newcomer {
     }
 
     /// Returns whether the login works.
-    pub(crate) async fn log_in(&mut self, world: &World, user: &str, may_ask_password: bool) -> bool {
+    pub(crate) async fn log_in(&mut self, fleet: &Fleet, user: &str, may_ask_password: bool) -> bool {
         self.entry.user = user.to_owned();
-        self.contact = match world.connect(&self.address, &self.entry, may_ask_password).await {
+        self.contact = match fleet.connect(&self.address, &self.entry, may_ask_password).await {
             Ok(host) => match Survey::of(&host).await {
                 Ok(survey) => Contact::Open(host, survey),
                 // Cloud images let root log in, but only to print the name of the right user.
                 Err(error) => Contact::Refused { error, takes_password: false },
             },
-            Err(error @ WorldError::Silent { kind: Silence::Login, .. }) => {
+            Err(error @ HostError::Silent { kind: Silence::Login, .. }) => {
                 // ssh lists sshd's methods, as in "Permission denied (publickey,password)".
                 let text = error.to_string();
                 let takes_password = text.contains("password") || text.contains("keyboard-interactive");

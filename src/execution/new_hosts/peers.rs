@@ -16,9 +16,9 @@ use super::choice::{self, Network, Options, host_address};
 use super::newcomer::Newcomer;
 use super::survey::{self, Survey};
 use crate::errors::{CommandError, codes, remedy};
+use crate::hosts::fleet::{Fleet, Host};
 use crate::hosts::observe::addresses::is_link_local;
 use crate::hosts::observe::{self, WIDTH};
-use crate::hosts::world::{Host, World};
 
 /// The most registered hosts to try, until one answers.
 const MEMBERS_MAX: usize = 3;
@@ -26,7 +26,7 @@ const MEMBERS_MAX: usize = 3;
 const CANDIDATES_MAX: usize = 8;
 
 pub(crate) struct Peers<'a> {
-    pub world: &'a World,
+    pub fleet: &'a Fleet,
     pub inventory: &'a Inventory,
     /// The registered hosts that will connect to the new ones.
     pub members: &'a [HostAddress],
@@ -60,7 +60,7 @@ impl Peers<'_> {
         // A cluster that runs on its hosts' SSH addresses may have slaves outside the private network.
         if network == Network::Private
             && let Some((host, _)) = &member
-            && self.world.details_of(host.address()).ssh_address.is_none()
+            && self.fleet.details_of(host.address()).ssh_address.is_none()
         {
             network = Network::Working;
         }
@@ -87,7 +87,7 @@ impl Peers<'_> {
 
     async fn first_member(&self) -> Option<(Host, Survey)> {
         for address in self.members.iter().take(MEMBERS_MAX) {
-            if let Ok(host) = observe::open(self.world, self.inventory, address).await
+            if let Ok(host) = observe::open(self.fleet, self.inventory, address).await
                 && let Ok(survey) = Survey::of(&host).await
             {
                 return Some((host, survey));
@@ -99,7 +99,7 @@ impl Peers<'_> {
     /// Returns the address under which the same machine is registered already. Clones share their host keys,
     /// and sites share private addresses, so both must match.
     async fn registered_as(&self, (new, _, survey): Open<'_>, options: &Options) -> Option<HostAddress> {
-        let key = self.world.accepted_key(&new.address);
+        let key = self.fleet.accepted_key(&new.address);
         let keys = Vec::from_iter(key.iter().chain(&new.entry.host_key));
         let own = if options.direct.is_empty() { &survey.addresses } else { &options.direct };
         for (address, host) in &self.inventory.hosts {

@@ -7,8 +7,8 @@ use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_base::ordering::Gather;
 use dkc_inventory::model::DEFAULT_USER;
 
+use crate::hosts::fleet::{Host, HostError, STEP_LIMIT, Script};
 use crate::hosts::observe::addresses::Addresses;
-use crate::hosts::world::{Host, STEP_LIMIT, Script, WorldError};
 
 const SURVEY: &str =
     concat!(include_str!("../../hosts/observe/scripts/addresses.sh"), include_str!("scripts/survey.sh"));
@@ -32,7 +32,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    pub(crate) async fn of(host: &Host) -> Result<Survey, WorldError> {
+    pub(crate) async fn of(host: &Host) -> Result<Survey, HostError> {
         let script = Script::new("the search for addresses", SURVEY, &[DEFAULT_USER], STEP_LIMIT);
         Ok(Survey::parse(&host.must(script).await?.text()))
     }

@@ -8,8 +8,8 @@ use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::ObservedState;
 use futures::StreamExt;
 
+use crate::hosts::fleet::Fleet;
 use crate::hosts::observe::{DOWN_TIMEOUT, WIDTH, home_of, open};
-use crate::hosts::world::World;
 
 /// A backup node answers from files, on a disk that a backup may keep busy.
 const BACKUP_NODE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,7 +17,7 @@ const BACKUP_NODE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sends `request` to those of `nodes` that have just reported their status. A node that does not reply is
 /// left out, because the same screen already shows its state.
 pub(crate) async fn ask_running(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     observed: &ObservedState,
     mut nodes: Vec<NodeName>,
@@ -27,8 +27,8 @@ pub(crate) async fn ask_running(
         let address = inventory.host_of(&node)?;
         // The observed root saves a script. A host that has only answered a roll call reports none.
         let (host, dir) = match observed.facts(&address).filter(|facts| !facts.root.is_empty()) {
-            Some(facts) => (open(world, inventory, &address).await.ok()?, node_dir(&facts.root, &node)),
-            None => home_of(world, inventory, &node).await.ok()?,
+            Some(facts) => (open(fleet, inventory, &address).await.ok()?, node_dir(&facts.root, &node)),
+            None => home_of(fleet, inventory, &node).await.ok()?,
         };
         let is_backup_node = matches!(node, NodeName::Slave(_, id) if inventory.is_backup_node(id));
         let limit = if is_backup_node { BACKUP_NODE_TIMEOUT } else { DOWN_TIMEOUT };
@@ -41,24 +41,24 @@ pub(crate) async fn ask_running(
 
 /// Returns the figures of those of `nodes` that run and answer.
 pub(crate) async fn figures_of(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     observed: &ObservedState,
     nodes: Vec<NodeName>,
 ) -> Vec<(NodeName, Figures)> {
-    let replies = ask_running(world, inventory, observed, nodes, &ControlRequest::Figures).await;
+    let replies = ask_running(fleet, inventory, observed, nodes, &ControlRequest::Figures).await;
     replies.into_iter().filter_map(|(node, reply)| Some((node, reply.into_figures()?))).collect()
 }
 
 /// Collects the slow commands, hot keys, big keys and busy clients of a cluster from its slaves.
 pub(crate) async fn activity(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
 ) -> Activity {
     let slaves = inventory.nodes_of(name).into_iter().filter(|node| !node.is_server()).collect();
-    let replies = ask_running(world, inventory, observed, slaves, &ControlRequest::Activity).await;
+    let replies = ask_running(fleet, inventory, observed, slaves, &ControlRequest::Activity).await;
     Activity::merged(replies.into_iter().filter_map(|(_, reply)| match reply {
         ControlReply::Activity(activity) => Some(activity),
         _ => None,

@@ -213,7 +213,7 @@ pub(crate) async fn resume(session: &mut Session, operation: &str) -> Result<(),
         host_facts::note(
             session,
             &inventory,
-            &crate::hosts::observe::observe(&session.world, &inventory, &scope).await,
+            &crate::hosts::observe::observe(&session.fleet, &inventory, &scope).await,
         );
     }
     record_result(session, &plan, &InventoryChanges::of_plan(&plan), &inventory, &held).await?;
@@ -326,7 +326,7 @@ async fn execute(
         plan,
         guard,
         inventory,
-        world: &session.world,
+        fleet: &session.fleet,
         progress: progress.as_ref(),
         interrupt: &session.interrupt,
         authority_dir: &authority_dir,

@@ -11,11 +11,11 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::troubles::Details;
 
 use super::activity::{ask_running, figures_of};
-use crate::hosts::world::World;
+use crate::hosts::fleet::Fleet;
 
 /// Asks the nodes of these clusters that were observed running.
 pub(crate) async fn details(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     observed: &ObservedState,
     clusters: &[ClusterName],
@@ -39,9 +39,9 @@ pub(crate) async fn details(
     let keepers = clusters.iter().flat_map(|name| layout_keepers(inventory, observed, name)).collect();
     let layout_call = ControlRequest::Layout(LayoutRequest::LocalStatus);
     let (figures, layouts, reports) = tokio::join!(
-        figures_of(world, inventory, observed, nodes),
-        ask_running(world, inventory, observed, keepers, &layout_call),
-        ask_running(world, inventory, observed, backup_nodes, &ControlRequest::BackupReport),
+        figures_of(fleet, inventory, observed, nodes),
+        ask_running(fleet, inventory, observed, keepers, &layout_call),
+        ask_running(fleet, inventory, observed, backup_nodes, &ControlRequest::BackupReport),
     );
     details.now_ms = dkc_platform::clock::now_ms();
     details.figures = figures.into_iter().gather();

@@ -7,8 +7,8 @@ use futures::StreamExt;
 use super::pin_learned;
 use crate::errors::{Code, CommandError, Exit};
 use crate::execution::session::Session;
+use crate::hosts::fleet::{Host, HostError};
 use crate::hosts::observe::{self, WIDTH};
-use crate::hosts::world::{Host, WorldError};
 use crate::words::target::SelectorMatches;
 
 /// The results of the hosts that succeeded, and the error messages of the others.
@@ -36,15 +36,15 @@ pub(crate) async fn on_each_host<T>(
     session: &Session,
     inventory: &Inventory,
     selectors: &[String],
-    act: impl AsyncFn(Host) -> Result<T, WorldError>,
+    act: impl AsyncFn(Host) -> Result<T, HostError>,
 ) -> Result<HostResults<T>, CommandError> {
     let hosts = SelectorMatches::parse(session.resolver(inventory), selectors, None)?.all_hosts(inventory);
     let selected = || inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address));
-    session.world.expect(selected());
-    session.world.meet(selected()).await;
+    session.fleet.expect(selected());
+    session.fleet.meet(selected()).await;
     let act = &act;
     let queries = hosts.iter().map(|address| async move {
-        let host = observe::open(&session.world, inventory, address).await?;
+        let host = observe::open(&session.fleet, inventory, address).await?;
         act(host).await
     });
     let answers = futures::stream::iter(queries).buffered(WIDTH).collect::<Vec<_>>().await;
@@ -55,7 +55,7 @@ pub(crate) async fn on_each_host<T>(
         match answer {
             Ok(answer) => all.said.push((host.clone(), answer)),
             Err(error) => {
-                all.is_unreachable |= matches!(error, WorldError::Silent { .. });
+                all.is_unreachable |= matches!(error, HostError::Silent { .. });
                 all.failures.push(format!("{host}: {error}"));
             }
         }

@@ -16,8 +16,8 @@ use dkc_platform::concurrent::join_limited;
 use super::host_record::{HostRecord, RecordedHost, SCRIPT_TIMEOUT, is_machine_id};
 use super::journal::JournalContent;
 use crate::execution::session::Session;
+use crate::hosts::fleet::HostDetails;
 use crate::hosts::observe::{self, WIDTH, playground};
-use crate::hosts::world::HostDetails;
 use crate::local::store::Sighting;
 use crate::ui::numbers;
 
@@ -111,7 +111,7 @@ pub(super) async fn write_records(session: &Session, inventory: &Inventory, clus
         let hosts = &hosts;
         let write = async move {
             let record = HostRecord { own: address.clone(), hosts: hosts.clone() };
-            record.write(&observe::open(&session.world, inventory, address).await?, &host.root, cluster).await
+            record.write(&observe::open(&session.fleet, inventory, address).await?, &host.root, cluster).await
         };
         writes.push(async move {
             let cause = match tokio::time::timeout(SCRIPT_TIMEOUT, write).await {

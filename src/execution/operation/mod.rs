@@ -55,7 +55,7 @@ pub(crate) use steps::{STAGED_ANCHORS, STAGED_NODE, log, stop_service};
 
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
-use crate::hosts::world::WorldError;
+use crate::hosts::fleet::HostError;
 
 /// Creates an operation with a random id and the session's command line.
 pub(crate) fn begin(session: &Session) -> Operation {
@@ -114,9 +114,9 @@ fn all_servers(cluster: &ClusterName) -> Target {
 /// Makes the first contact with the hosts of these nodes, for commands without a plan. It asks about their
 /// new host keys in one question. The login to each host happens when the command first uses that host.
 pub(crate) async fn connect(session: &Session, inventory: &Inventory, nodes: &[NodeName]) {
-    session.world.expect(inventory.hosts.iter());
+    session.fleet.expect(inventory.hosts.iter());
     let hosts = inventory.hosts_of(nodes);
-    session.world.meet(inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address))).await;
+    session.fleet.meet(inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address))).await;
 }
 
 /// Queries all nodes concurrently, and pins any newly accepted host keys. Returns the answers, and an error
@@ -127,7 +127,7 @@ pub(crate) async fn ask_each<'n, T, F>(
     query: impl Fn(&'n NodeName) -> F,
 ) -> Result<(Vec<(&'n NodeName, T)>, Vec<String>), CommandError>
 where
-    F: Future<Output = Result<T, WorldError>>,
+    F: Future<Output = Result<T, HostError>>,
 {
     let answers = futures::future::join_all(nodes.iter().map(query)).await;
     pin_learned(session)?;
@@ -142,7 +142,7 @@ where
 }
 
 /// Converts a host error that occurred outside a plan into a command error.
-pub(crate) fn world_error(error: WorldError) -> CommandError {
+pub(crate) fn host_error(error: HostError) -> CommandError {
     match crate::hosts::observe::silence(error) {
         dkc_inventory::observed::HostView::Silent { kind, message } => unreachable_error(kind, message),
         dkc_inventory::observed::HostView::Facts(_) => CommandError::bug("an error yields facts"),

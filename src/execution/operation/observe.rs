@@ -49,7 +49,7 @@ async fn observe_settled(session: &Session, inventory: &Inventory, scope: Scope)
     let scope = Scope { is_supervised: session.is_playground || session.store.is_supervised(), ..scope };
     let mut retry = Retry::within(LEADER_TIMEOUT, LEADER_POLL_INTERVAL);
     loop {
-        let observed = observe::observe(&session.world, inventory, &scope).await;
+        let observed = observe::observe(&session.fleet, inventory, &scope).await;
         let lacks_leader = |name: &ClusterName| {
             RingFacts::of(inventory, &observed, name).is_some_and(|facts| facts.lacks_leader())
         };
@@ -124,7 +124,7 @@ pub(crate) async fn observe_provisional(
 ) -> Result<(Inventory, Inventory, ObservedState), CommandError> {
     let observed = observe_settled(session, planned, scope).await;
     let before = session.inventory()?;
-    let learned = session.world.take_learned_keys();
+    let learned = session.fleet.take_learned_keys();
     let (registered, new): (BTreeMap<_, _>, BTreeMap<_, _>) =
         learned.into_iter().partition(|(host, _)| before.hosts.contains_key(host));
     let mut planned = planned.clone();
@@ -180,7 +180,7 @@ pub(super) async fn status_of(
     limit: Duration,
 ) -> Option<Box<NodeStatus>> {
     let query_all = async {
-        let host = observe::open(&session.world, inventory, &endpoint.host).await.ok()?;
+        let host = observe::open(&session.fleet, inventory, &endpoint.host).await.ok()?;
         host.control(&endpoint.dir).await.ok()?.status(false, limit).await
     };
     tokio::time::timeout(limit, query_all).await.ok().flatten()
@@ -188,7 +188,7 @@ pub(super) async fn status_of(
 
 /// Writes newly accepted host keys into the inventory and returns it.
 pub(crate) fn pin_learned(session: &Session) -> Result<Inventory, CommandError> {
-    pin_host_keys(session, session.world.take_learned_keys())
+    pin_host_keys(session, session.fleet.take_learned_keys())
 }
 
 fn pin_host_keys(
@@ -198,7 +198,7 @@ fn pin_host_keys(
     // A dry run saves nothing about new hosts, which includes the way to them.
     let is_preview = session.settings.dry_run && session.store.has_noted_hosts();
     let learned_of_jump_hosts =
-        if is_preview { BTreeMap::new() } else { session.world.take_learned_jump_keys() };
+        if is_preview { BTreeMap::new() } else { session.fleet.take_learned_jump_keys() };
     if learned.is_empty() && learned_of_jump_hosts.is_empty() {
         return session.inventory();
     }

@@ -33,7 +33,7 @@ pub(crate) async fn recall(
     }
     let request = ControlRequest::History { from_s: past.from_s, step_s: past.step_s };
     let query = async |node| {
-        let (host, dir) = home_of(&session.world, inventory, node).await?;
+        let (host, dir) = home_of(&session.fleet, inventory, node).await?;
         host.ask(&dir, &request, session.timeout()).await
     };
     let answers: Vec<_> = futures::stream::iter(nodes).map(query).buffered(WIDTH).collect().await;

@@ -10,7 +10,7 @@ use dkc_inventory::planning::{ClusterAction, Plan, PlanRefusals, layout};
 use super::journal::JournalError;
 use super::steps::{Failure, Report, StepError};
 use crate::errors::{CommandError, Exit, codes, remedy};
-use crate::hosts::world::WorldError;
+use crate::hosts::fleet::HostError;
 
 /// Returns `Ok` if all steps completed. Otherwise, returns an error with the failures, each host's progress
 /// and the command that continues the operation.
@@ -102,8 +102,8 @@ fn add_failure(error: CommandError, step: &StepError, place: &str) -> CommandErr
 fn exit_of(report: &Report) -> Exit {
     match report.failures.first().map(|failure| &failure.error) {
         None | Some(StepError::Interrupted) => Exit::Interrupted,
-        Some(StepError::World(WorldError::Changed { .. })) => Exit::Busy,
-        Some(StepError::World(WorldError::Silent { .. })) => Exit::Unreachable,
+        Some(StepError::Fleet(HostError::Changed { .. })) => Exit::Busy,
+        Some(StepError::Fleet(HostError::Silent { .. })) => Exit::Unreachable,
         Some(StepError::Held(_)) => Exit::Busy,
         Some(StepError::NotOwned { .. } | StepError::Illegal(_)) => Exit::Refused,
         Some(_) => Exit::Failed,

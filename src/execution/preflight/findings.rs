@@ -11,11 +11,11 @@ use dkc_inventory::observed::{NodeView, ObservedState};
 use super::faults::{self, Fault, Kind};
 use super::links::{self, Link};
 use super::survey::{Survey, is_own_machine, server_addresses, survey};
-use crate::hosts::world::World;
+use crate::hosts::fleet::Fleet;
 
 /// Checks the observed hosts of the selected clusters, and removes the findings that the results disprove.
 pub(crate) async fn complete_findings(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     observed: &ObservedState,
     is_selected: &dyn Fn(&ClusterName) -> bool,
@@ -50,7 +50,7 @@ pub(crate) async fn complete_findings(
             .facts(&link.from)
             .is_some_and(|facts| facts.reaches.get(&link.to.to_string()) == Some(&false))
     };
-    let found = survey(world, &hosts, &links.filter(|link| !is_reported(link)).gather(), &uninstalled).await;
+    let found = survey(fleet, &hosts, &links.filter(|link| !is_reported(link)).gather(), &uninstalled).await;
 
     findings.retain(|finding| match (finding.topic, finding.grade) {
         ("mesh", Grade::Ok) => found.broken.keys().all(|link| link.from != finding.host),

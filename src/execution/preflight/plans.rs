@@ -49,7 +49,7 @@ pub(crate) async fn check_plan(
         let mut addition = Addition { inventory, cluster, new: BTreeSet::new(), nodes: BTreeSet::new() };
         for node in nodes {
             let Some(host) = inventory.host_of(&node) else { continue };
-            if session.world.connected(&host).await.is_some() {
+            if session.fleet.connected(&host).await.is_some() {
                 addition.new.extend(new.get(&node).cloned());
                 addition.nodes.insert(node);
             }
@@ -89,7 +89,7 @@ async fn check_roots(
     if roots.len() < 2 || session.settings.dry_run || session.settings.skip_checks {
         return Ok(());
     }
-    let Some((one, other)) = super::shared_root::find(&session.world, &roots).await else { return Ok(()) };
+    let Some((one, other)) = super::shared_root::find(&session.fleet, &roots).await else { return Ok(()) };
     let message = format!("{one} and {other} share the directory {}", roots[one]);
     let advice = "choose a directory on each host's own disk, with --data-dir DIRECTORY".into();
     Err(host_error(plan, &message, vec![advice]).cause("one failure of that storage would lose all replicas"))
@@ -149,7 +149,7 @@ impl Addition<'_> {
         let members = server_addresses(inventory, members);
         let mut hosts = members.iter().map(|server| server.host.clone()).gather::<BTreeSet<_>>();
         hosts.extend(links.iter().flat_map(|link| [link.from.clone(), link.to.host.clone()]));
-        let found = survey(&session.world, &hosts, &links, &new_servers).await;
+        let found = survey(&session.fleet, &hosts, &links, &new_servers).await;
 
         let mut all = faults::of_addresses(&found, saved, &new_servers);
         all.extend(faults::of_machines(&found, self.cluster, &members).into_iter().filter(|fault| {
@@ -191,7 +191,7 @@ impl Addition<'_> {
             is_supervised: session.store.is_supervised(),
             ..Scope::of(found.machines.keys().cloned(), session.timeout())
         };
-        observe::observe(&session.world, self.inventory, &scope).await
+        observe::observe(&session.fleet, self.inventory, &scope).await
     }
 
     /// A slave beside a server that is down does not count as working, because their host may be cut off.

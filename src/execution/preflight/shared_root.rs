@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use dkc_base::ids::HostAddress;
 
 use super::survey::concurrently;
-use crate::hosts::world::{STEP_LIMIT, Script, World};
+use crate::hosts::fleet::{Fleet, STEP_LIMIT, Script};
 
 const SCRIPT: &str = include_str!("scripts/shared_root.sh");
 
 /// Returns two hosts that share their root. Each host leaves a temporary file, and looks for the others'.
 pub(crate) async fn find<'h>(
-    world: &World,
+    fleet: &Fleet,
     roots: &'h BTreeMap<HostAddress, String>,
 ) -> Option<(&'h HostAddress, &'h HostAddress)> {
     let test = &uuid::Uuid::new_v4().simple().to_string();
@@ -20,7 +20,7 @@ pub(crate) async fn find<'h>(
         concurrently(roots.iter().enumerate().map(move |(number, (address, root))| async move {
             let arguments = [stage, root, test, &number.to_string()];
             let script = Script::new("look for a shared directory", SCRIPT, &arguments, STEP_LIMIT);
-            Some((address, world.connected(address).await?.run(script).await.ok()?.text()))
+            Some((address, fleet.connected(address).await?.run(script).await.ok()?.text()))
         }))
     };
     on_all("mark").await;

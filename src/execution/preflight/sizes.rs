@@ -37,7 +37,7 @@ pub(crate) async fn measure(
         let facts = observed.and_then(|observed| observed.facts(&address));
         let is_service = facts.is_none_or(|facts| facts.service == ServiceManager::SystemdSystem);
         let group = if is_service { SYSTEM_SLICE } else { "" };
-        let report = run(&session.world.connected(&address).await?, SIZE, vec![group.to_owned()]).await?;
+        let report = run(&session.fleet.connected(&address).await?, SIZE, vec![group.to_owned()]).await?;
         Some((address, report))
     }));
     Ok(Some(parse(&Vec::from_iter(reports.await.into_iter().flatten()))))

@@ -14,8 +14,8 @@ use dkc_platform::concurrent::join_limited;
 
 use super::links::Link;
 use super::machine::Machine;
+use crate::hosts::fleet::{Fleet, Host, Script};
 use crate::hosts::observe::WIDTH;
-use crate::hosts::world::{Host, Script, World};
 
 const MACHINE: &str = concat!(
     include_str!("../../hosts/observe/scripts/addresses.sh"),
@@ -63,7 +63,7 @@ pub(crate) fn server_addresses<'a>(
 
 /// Describes the hosts and tests the links. The `uninstalled` servers get temporary listeners.
 pub(crate) async fn survey(
-    world: &World,
+    fleet: &Fleet,
     hosts: &BTreeSet<HostAddress>,
     links: &BTreeSet<Link>,
     uninstalled: &BTreeSet<NodeAddress>,
@@ -74,7 +74,7 @@ pub(crate) async fn survey(
         let servers = uninstalled.iter().filter(|server| server.host == *address && targets.contains(server));
         let ports = Vec::from_iter(servers.map(|server| server.port));
         async move {
-            let host = world.connected(address).await?;
+            let host = fleet.connected(address).await?;
             let machine = describe(&host, address, &ports, lifetime_s).await?;
             Some(Visit { address: address.clone(), host, machine })
         }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::daemons::Daemons;
 use super::down_hosts::DownHostDetector;
 use super::{WIDTH, open};
-use crate::hosts::world::World;
+use crate::hosts::fleet::Fleet;
 
 /// Servers are asked again once their answers have this age.
 const AGE_MAX: Duration = Duration::from_millis(700);
@@ -33,7 +33,7 @@ struct Answer {
 }
 
 pub(crate) struct Answers<'a> {
-    world: &'a World,
+    fleet: &'a Fleet,
     inventory: &'a Inventory,
     daemons: &'a Daemons,
     detector: &'a DownHostDetector,
@@ -52,12 +52,12 @@ fn is_disconnected(view: &HostView) -> bool {
 
 impl<'a> Answers<'a> {
     pub(crate) fn new(
-        world: &'a World,
+        fleet: &'a Fleet,
         inventory: &'a Inventory,
         daemons: &'a Daemons,
         detector: &'a DownHostDetector,
     ) -> Answers<'a> {
-        Answers { world, inventory, daemons, detector, began: Instant::now(), all: Mutex::default() }
+        Answers { fleet, inventory, daemons, detector, began: Instant::now(), all: Mutex::default() }
     }
 
     pub(crate) fn add(&self, address: &HostAddress, view: HostView) {
@@ -123,7 +123,7 @@ impl<'a> Answers<'a> {
 
     /// Replaces the servers' answers in `facts`. Returns `None` if the host does not answer.
     async fn ask_again(&self, address: &HostAddress, facts: &mut HostFacts) -> Option<()> {
-        let (host, root) = (open(self.world, self.inventory, address).await.ok()?, facts.root.clone());
+        let (host, root) = (open(self.fleet, self.inventory, address).await.ok()?, facts.root.clone());
         let dir = |node: &NodeName| {
             if self.inventory.is_ring_view() { node.to_string() } else { node_dir(&root, node) }
         };

@@ -4,13 +4,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dkc_inventory::planning::CLOCK_OFFSET_MAX_MS;
 
-use crate::hosts::world::{Host, Script, WorldError};
+use crate::hosts::fleet::{Host, HostError, Script};
 
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the host's clock minus this machine's clock, and the maximum error of that offset, in
 /// milliseconds.
-pub(crate) async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), WorldError> {
+pub(crate) async fn offset_and_uncertainty_ms(host: &Host) -> Result<(i64, i64), HostError> {
     let sent_ns = now_ns();
     let text = include_str!("scripts/clock.sh");
     let script = Script::new("the clock", text, &[], SCRIPT_TIMEOUT);

@@ -11,7 +11,7 @@ use dkc_inventory::observed::{HostFacts, NodeView};
 use dkc_platform::concurrent::join_all;
 use tokio::sync::Mutex;
 
-use crate::hosts::world::{ControlClient, Host};
+use crate::hosts::fleet::{ControlClient, Host};
 
 pub(crate) struct Daemons {
     limit: Duration,

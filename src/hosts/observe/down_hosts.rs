@@ -16,7 +16,7 @@ use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use tokio::sync::watch;
 
-use crate::hosts::world::{SshPortState, World, connects_directly, knock, master};
+use crate::hosts::fleet::{Fleet, SshPortState, connects_directly, knock, master};
 
 /// The second probe of an SSH port takes this many times the limit. It decides whatever the servers say.
 const SECOND_PROBE_LIMITS: u32 = 2;
@@ -54,12 +54,12 @@ impl DownHostDetector {
     /// Completes once the host counts as down. Never completes for a responsive host.
     pub(crate) async fn given_up(
         &self,
-        world: &World,
+        fleet: &Fleet,
         inventory: &Inventory,
         (address, host): (&HostAddress, &model::Host),
         limit: Duration,
     ) -> HostView {
-        let details = world.details_of(address).valid_for(host);
+        let details = fleet.details_of(address).valid_for(host);
         let target = details.ssh_address.as_ref().unwrap_or(address);
         let door = if inventory.is_ring_view() {
             // A backup node uses no SSH.
@@ -93,7 +93,7 @@ impl DownHostDetector {
             }
             true = stays_silent => "its ssh port does not answer".into(),
         };
-        Retry::unlimited(limit).until(|| !world.is_somebody_asked()).await;
+        Retry::unlimited(limit).until(|| !fleet.is_somebody_asked()).await;
         if door == SshPortState::Silent {
             return HostView::Silent { kind: Silence::Hangs, message: master::HANGS.into() };
         }
@@ -106,7 +106,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::hosts::world::NoAsker;
+    use crate::hosts::fleet::NoAsker;
 
     const LIMIT: Duration = Duration::from_millis(1);
 
@@ -120,17 +120,17 @@ mod tests {
     }
 
     /// ssh would connect to the alias, so the port says nothing about the host.
-    async fn given_up(detector: &DownHostDetector, world: &World, port: u16) -> HostView {
+    async fn given_up(detector: &DownHostDetector, fleet: &Fleet, port: u16) -> HostView {
         let entry = model::Host { port, ssh_alias: Some(host("elsewhere")), ..model::Host::with_defaults() };
-        detector.given_up(world, &Inventory::empty(), (&host("127.0.0.1"), &entry), LIMIT).await
+        detector.given_up(fleet, &Inventory::empty(), (&host("127.0.0.1"), &entry), LIMIT).await
     }
 
     #[tokio::test]
     async fn a_host_behind_an_alias_is_given_up_only_if_all_servers_report_it_down() {
-        let (lost, world) = (DownHostDetector::default(), World::new(Arc::new(NoAsker)));
+        let (lost, fleet) = (DownHostDetector::default(), Fleet::new(Arc::new(NoAsker)));
         // No process listens at this machine's port 1.
         let is_given_up_within =
-            async |limit| tokio::time::timeout(limit, given_up(&lost, &world, 1)).await.is_ok();
+            async |limit| tokio::time::timeout(limit, given_up(&lost, &fleet, 1)).await.is_ok();
         let (moment, timeout) = (Duration::from_millis(50), Duration::from_secs(60));
         assert!(!is_given_up_within(moment).await, "nobody has spoken");
         report(&lost, "a", true);
@@ -143,11 +143,11 @@ mod tests {
     #[tokio::test]
     #[ignore = "needs ssh"]
     async fn a_host_that_ssh_reaches_directly_is_given_up_when_its_port_has_closed() {
-        let (lost, world) = (DownHostDetector::default(), World::new(Arc::new(NoAsker)));
+        let (lost, fleet) = (DownHostDetector::default(), Fleet::new(Arc::new(NoAsker)));
         report(&lost, "a", true);
         let (inventory, direct) =
             (Inventory::empty(), model::Host { port: 1, ..model::Host::with_defaults() });
-        let view = lost.given_up(&world, &inventory, (&host("127.0.0.1"), &direct), LIMIT).await;
+        let view = lost.given_up(&fleet, &inventory, (&host("127.0.0.1"), &direct), LIMIT).await;
         assert!(matches!(view, HostView::Silent { kind: Silence::Timeout, .. }), "{view:?}");
     }
 
@@ -155,9 +155,9 @@ mod tests {
     async fn a_host_with_a_silent_sshd_is_reported_as_hung() {
         // The kernel completes the handshake, but the listener never accepts the connection.
         let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (lost, world) = (DownHostDetector::default(), World::new(Arc::new(NoAsker)));
+        let (lost, fleet) = (DownHostDetector::default(), Fleet::new(Arc::new(NoAsker)));
         report(&lost, "a", false);
-        let view = given_up(&lost, &world, frozen.local_addr().unwrap().port()).await;
+        let view = given_up(&lost, &fleet, frozen.local_addr().unwrap().port()).await;
         assert!(matches!(view, HostView::Silent { kind: Silence::Hangs, .. }), "{view:?}");
     }
 }

@@ -35,7 +35,7 @@ pub use node_location::open;
 pub(crate) use node_location::{home_of, root_of};
 use roll_call::{RollCallViews, RollCaller};
 
-use crate::hosts::world::{Host, Script, World, WorldError};
+use crate::hosts::fleet::{Fleet, Host, HostError, Script};
 
 /// Number of hosts to query concurrently. It is enough for a large cluster, without too many ssh processes on
 /// this machine.
@@ -50,8 +50,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const PROBE_TIMEOUT_PER_NODE: Duration = Duration::from_secs(1);
 
 const PROBE: &str = concat!(
-    include_str!("../world/scripts/alive.sh"),
-    include_str!("../world/scripts/in_container.sh"),
+    include_str!("../fleet/scripts/alive.sh"),
+    include_str!("../fleet/scripts/in_container.sh"),
     include_str!("scripts/clock.sh"),
     include_str!("scripts/connect.sh"),
     include_str!("scripts/root.sh"),
@@ -101,24 +101,24 @@ impl Scope {
 }
 
 /// Observes every host of the scope. The result has exactly those hosts.
-pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> ObservedState {
-    observe_awaiting(world, inventory, scope, &BTreeSet::new()).await
+pub async fn observe(fleet: &Fleet, inventory: &Inventory, scope: &Scope) -> ObservedState {
+    observe_awaiting(fleet, inventory, scope, &BTreeSet::new()).await
 }
 
 /// Like [`observe`], but the `awaited` hosts get the normal timeouts even if their servers are DOWN.
 pub(crate) async fn observe_awaiting(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     scope: &Scope,
     awaited: &BTreeSet<HostAddress>,
 ) -> ObservedState {
     let known: Vec<_> = scope.hosts.iter().filter_map(|a| Some((a, inventory.hosts.get(a)?))).collect();
-    world.expect(known.iter().copied());
-    world.meet(known.into_iter()).await;
+    fleet.expect(known.iter().copied());
+    fleet.meet(known.into_iter()).await;
     let (lost, daemons) =
         (&DownHostDetector::default(), &Daemons::new(scope.limit, !scope.wants_all_members));
-    let answers = Answers::new(world, inventory, daemons, lost);
-    let roll = RollCaller { world, inventory, limit: scope.limit };
+    let answers = Answers::new(fleet, inventory, daemons, lost);
+    let roll = RollCaller { fleet, inventory, limit: scope.limit };
     let may_call_roll = scope.may_call_roll && !inventory.is_ring_view();
     let mut roll_views =
         roll.call(|server| may_call_roll && scope.hosts.contains(&server.address.host)).await;
@@ -128,7 +128,7 @@ pub(crate) async fn observe_awaiting(
             on_host.iter().filter_map(|node| roll_views.remove_entry(node)).gather();
         let answers = &answers;
         async move {
-            let query = ask_host(world, inventory, scope, address, daemons, roll_views);
+            let query = ask_host(fleet, inventory, scope, address, daemons, roll_views);
             let view = match scope.down_limit.filter(|_| !awaited.contains(address)) {
                 None => query.await,
                 Some(limit) => {
@@ -137,7 +137,7 @@ pub(crate) async fn observe_awaiting(
                     tokio::select! {
                         biased;
                         view = query => view,
-                        view = lost.given_up(world, inventory, (address, &entry), limit) => view,
+                        view = lost.given_up(fleet, inventory, (address, &entry), limit) => view,
                     }
                 }
             };
@@ -156,7 +156,7 @@ pub(crate) async fn observe_awaiting(
 }
 
 async fn ask_host(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     scope: &Scope,
     address: &HostAddress,
@@ -168,9 +168,9 @@ async fn ask_host(
     let facts = if nodes.is_empty() && !roll_views.is_empty() {
         Ok(facts::empty_facts())
     } else if inventory.is_ring_view() {
-        Box::pin(node_ports::facts_of(world, inventory, address, daemons)).await
+        Box::pin(node_ports::facts_of(fleet, inventory, address, daemons)).await
     } else {
-        facts_of(world, inventory, scope, address, daemons, nodes).await
+        facts_of(fleet, inventory, scope, address, daemons, nodes).await
     };
     match facts {
         Ok(mut facts) => {
@@ -184,10 +184,10 @@ async fn ask_host(
 
 /// Converts a host error to a silent host view, with a kind for the exit status and a message for the
 /// operator.
-pub fn silence(error: WorldError) -> HostView {
+pub fn silence(error: HostError) -> HostView {
     match error {
-        WorldError::Silent { kind, message, .. } => HostView::Silent { kind, message },
-        WorldError::TooSlow { limit_s, .. } => {
+        HostError::Silent { kind, message, .. } => HostView::Silent { kind, message },
+        HostError::TooSlow { limit_s, .. } => {
             HostView::Silent { kind: Silence::Timeout, message: format!("no reply within {limit_s} s") }
         }
         other => HostView::Silent { kind: Silence::Other, message: other.to_string() },
@@ -195,14 +195,14 @@ pub fn silence(error: WorldError) -> HostView {
 }
 
 async fn facts_of(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     scope: &Scope,
     address: &HostAddress,
     daemons: &Daemons,
     mut nodes: Vec<NodeName>,
-) -> Result<HostFacts, WorldError> {
-    let host = open(world, inventory, address).await?;
+) -> Result<HostFacts, HostError> {
+    let host = open(fleet, inventory, address).await?;
     let data_dir = playground::data_dir(inventory, address);
     let removed = inventory.clusters.keys().flat_map(|cluster| inventory.removed_of(cluster));
     nodes.extend(removed.filter(|node| inventory.host_of(node).as_ref() == Some(address)));
@@ -239,7 +239,7 @@ async fn facts_of(
     // A playground's data is meant to be thrown away.
     facts.obstacles.retain(|obstacle| !scope.is_supervised || *obstacle != Obstacle::RootInMemory);
     daemons.query(&host, &mut facts).await;
-    let own = world.inventory_id();
+    let own = fleet.inventory_id();
     for view in facts.nodes.values_mut() {
         let present = view.files.get(layout::CONFIG);
         let author = view.other_author.take().filter(|author| Some(&author.digest) == present);
@@ -277,7 +277,7 @@ async fn replaced_config(
     root: &str,
     node: &NodeName,
     digest: &str,
-) -> Result<Option<String>, WorldError> {
+) -> Result<Option<String>, HostError> {
     let path = format!("{root}/{}/.replaced-{node}/{digest}", layout::RECEIPTS_DIR);
     let text =
         host.must(Script::new("the replaced file", READ_OPTIONAL, &[&path], PROBE_TIMEOUT)).await?.text();
@@ -300,7 +300,7 @@ struct ProbeArguments<'a> {
 }
 
 impl ProbeArguments<'_> {
-    async fn run(&self, host: &Host, nodes: &[NodeName], sudo: &str) -> Result<HostFacts, WorldError> {
+    async fn run(&self, host: &Host, nodes: &[NodeName], sudo: &str) -> Result<HostFacts, HostError> {
         let count = nodes.len().to_string();
         let names: Vec<String> = nodes.iter().map(NodeName::to_string).collect();
         let mut arguments = vec![self.data_dir, self.deployed, self.service, sudo, count.as_str()];
@@ -314,7 +314,7 @@ impl ProbeArguments<'_> {
         if let Some(sudo_result) = text.lines().find_map(|line| line.strip_prefix("sudo\t")) {
             host.root_access().learn(sudo_result == "yes");
         }
-        let mut facts = facts::parse(&text, nodes).map_err(|message| WorldError::Silent {
+        let mut facts = facts::parse(&text, nodes).map_err(|message| HostError::Silent {
             host: host.address().clone(),
             kind: Silence::Other,
             message,
@@ -328,7 +328,7 @@ impl ProbeArguments<'_> {
 async fn ask_program_versions(
     host: &Host,
     root: &str,
-) -> Result<BTreeMap<String, ProgramVersions>, WorldError> {
+) -> Result<BTreeMap<String, ProgramVersions>, HostError> {
     let text = host.must(Script::new("the programs", PROGRAMS, &[root], PROBE_TIMEOUT)).await?.text();
     let parse_line = |line: &str| {
         let (digest, json) = line.split_once('\t')?;
@@ -342,7 +342,7 @@ mod tests {
     use dkc_inventory::observed::ServiceManager;
 
     use super::*;
-    use crate::hosts::world::NoAsker;
+    use crate::hosts::fleet::NoAsker;
 
     #[tokio::test]
     async fn the_local_machine_is_observed_like_any_host() {
@@ -352,7 +352,7 @@ mod tests {
         let entry = HostEntry { local: true, data_dir: Some(root.clone()), ..HostEntry::with_defaults() };
         let inventory = Inventory { hosts: [(local.clone(), entry)].into(), ..Inventory::empty() };
         let scope = Scope { is_supervised: true, ..Scope::of([local.clone()], Duration::from_secs(5)) };
-        let observed = observe(&World::new(Arc::new(NoAsker)), &inventory, &scope).await;
+        let observed = observe(&Fleet::new(Arc::new(NoAsker)), &inventory, &scope).await;
         let HostView::Facts(facts) = &observed.hosts[&local] else { panic!("{observed:?}") };
         assert_eq!(facts.root, root);
         assert!(facts.root_is_writable && !facts.root_has_marker && !facts.root_is_foreign);

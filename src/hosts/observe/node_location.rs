@@ -7,28 +7,28 @@ use dkc_base::text::join;
 use dkc_inventory::model::{Inventory, NodeName, node_dir, this_machine};
 use dkc_inventory::observed::Silence;
 
-use crate::hosts::world::{Host, Script, World, WorldError};
+use crate::hosts::fleet::{Fleet, Host, HostError, Script};
 
 const ROOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens a host of the inventory.
-pub async fn open(world: &World, inventory: &Inventory, address: &HostAddress) -> Result<Host, WorldError> {
-    let unknown = || WorldError::Silent {
+pub async fn open(fleet: &Fleet, inventory: &Inventory, address: &HostAddress) -> Result<Host, HostError> {
+    let unknown = || HostError::Silent {
         host: address.clone(),
         kind: Silence::Other,
         message: "not in the inventory".into(),
     };
     let entry = inventory.host(address).ok_or_else(unknown)?;
-    world.host(address, &entry).await
+    fleet.host(address, &entry).await
 }
 
 /// Opens a host and returns it with the root directory of its nodes.
 pub(crate) async fn root_of(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     address: &HostAddress,
-) -> Result<(Host, String), WorldError> {
-    let host = open(world, inventory, address).await?;
+) -> Result<(Host, String), HostError> {
+    let host = open(fleet, inventory, address).await?;
     if inventory.is_ring_view() {
         return Ok((host, String::new()));
     }
@@ -48,12 +48,12 @@ pub(super) fn deployed_names(inventory: &Inventory, address: &HostAddress) -> St
 
 /// Opens a node's host and returns it with the node's directory.
 pub(crate) async fn home_of(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     node: &NodeName,
-) -> Result<(Host, String), WorldError> {
+) -> Result<(Host, String), HostError> {
     let address = inventory.host_of(node).unwrap_or_else(this_machine);
-    let (host, root) = root_of(world, inventory, &address).await?;
+    let (host, root) = root_of(fleet, inventory, &address).await?;
     Ok((host, node_dir(&root, node)))
 }
 

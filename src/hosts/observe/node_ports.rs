@@ -14,16 +14,16 @@ use super::certificates;
 use super::daemons::Daemons;
 use super::facts::empty_facts;
 use super::node_location::open;
-use crate::hosts::world::{Host, World, WorldError};
+use crate::hosts::fleet::{Fleet, Host, HostError};
 
 /// Fails if no node of the host answers.
 pub(super) async fn facts_of(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     address: &HostAddress,
     daemons: &Daemons,
-) -> Result<HostFacts, WorldError> {
-    let (host, nodes) = (open(world, inventory, address).await?, inventory.nodes_on(address));
+) -> Result<HostFacts, HostError> {
+    let (host, nodes) = (open(fleet, inventory, address).await?, inventory.nodes_on(address));
     let mut queries = Vec::new();
     for node in &nodes {
         queries.push(view_of(inventory, &host, node, daemons));
@@ -33,7 +33,7 @@ pub(super) async fn facts_of(
         && !views.iter().any(NodeView::is_running)
     {
         let (host, message) = (address.clone(), message.clone());
-        return Err(WorldError::Silent { host, kind: Silence::Unreachable, message });
+        return Err(HostError::Silent { host, kind: Silence::Unreachable, message });
     }
     Ok(HostFacts { nodes: nodes.into_iter().zip(views).gather(), ..empty_facts() })
 }
@@ -52,7 +52,7 @@ async fn view_of(inventory: &Inventory, host: &Host, node: &NodeName, daemons: &
             daemons.query_with(control, &mut view).await;
             "it accepts a connection, but gives no status".to_owned()
         }
-        Err(WorldError::NoDaemon { reason, .. }) => reason,
+        Err(HostError::NoDaemon { reason, .. }) => reason,
         Err(error) => error.to_string(),
     };
     let status = view.status.as_deref();

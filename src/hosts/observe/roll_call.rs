@@ -21,13 +21,13 @@ use dkc_platform::concurrent::join_all;
 
 use super::certificates;
 use super::node_location::home_of;
-use crate::hosts::world::{ControlClient, World};
+use crate::hosts::fleet::{ControlClient, Fleet};
 
 /// The servers whose roll call answers suffice, so that their hosts need not be queried.
 pub(crate) type RollCallViews = BTreeMap<NodeName, NodeView>;
 
 pub(crate) struct RollCaller<'a> {
-    pub world: &'a World,
+    pub fleet: &'a Fleet,
     pub inventory: &'a Inventory,
     /// Timeout of a daemon's reply.
     pub limit: Duration,
@@ -86,7 +86,7 @@ impl RollCaller<'_> {
     }
 
     async fn query(&self, node: &NodeName) -> Option<(ControlClient, ServerStatus)> {
-        let (host, dir) = home_of(self.world, self.inventory, node).await.ok()?;
+        let (host, dir) = home_of(self.fleet, self.inventory, node).await.ok()?;
         let mut control = host.control(&dir).await.ok()?;
         match control.status(true, self.limit).await?.role {
             RoleStatus::Server(reported) => Some((control, reported)),

@@ -12,7 +12,7 @@ use dkc_inventory::model::Inventory;
 
 use super::{InventoryGuard, Store, files};
 use crate::errors::{CommandError, codes};
-use crate::hosts::world::HostDetails;
+use crate::hosts::fleet::HostDetails;
 
 const DETAILS_FILE: &str = "host-details.yaml";
 

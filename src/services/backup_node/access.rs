@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
-use crate::hosts::world::NodePorts;
+use crate::hosts::fleet::NodePorts;
 use crate::local::store::Store;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -70,7 +70,7 @@ impl NodeAccess {
 
     /// Makes the session use the node ports. Updates the inventory now, and then until the shell ends.
     pub(crate) async fn attach(self, session: &Session) {
-        session.world.use_node_ports(self.ports.clone());
+        session.fleet.use_node_ports(self.ports.clone());
         if let Err(cause) = self.refresh().await {
             session.ui.warn(&format!("the list of servers may be out of date: {cause}"));
         }

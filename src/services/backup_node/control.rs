@@ -5,13 +5,13 @@ use std::time::Duration;
 use dkc_cluster::backup_node::Report;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 
-use crate::hosts::world::{ControlClient, WorldError};
+use crate::hosts::fleet::{ControlClient, HostError};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the results for the settings and secrets that the node has now. Returns `None` if the slave is no
 /// backup node, or if its program is too old to be one.
-pub(crate) async fn report(client: &mut ControlClient) -> Result<Option<Report>, WorldError> {
+pub(crate) async fn report(client: &mut ControlClient) -> Result<Option<Report>, HostError> {
     ask(client, &ControlRequest::BackupReport).await
 }
 
@@ -22,11 +22,11 @@ pub(crate) async fn loss(client: &mut ControlClient) -> Option<String> {
 
 /// Makes the node forget its errors and losses, back up and greet the webhook at once. Returns whether it has
 /// accepted.
-pub(crate) async fn start_over(client: &mut ControlClient) -> Result<bool, WorldError> {
+pub(crate) async fn start_over(client: &mut ControlClient) -> Result<bool, HostError> {
     Ok(ask(client, &ControlRequest::BackupStartOver).await?.is_some())
 }
 
-async fn ask(client: &mut ControlClient, call: &ControlRequest) -> Result<Option<Report>, WorldError> {
+async fn ask(client: &mut ControlClient, call: &ControlRequest) -> Result<Option<Report>, HostError> {
     Ok(match client.ask(call, ANSWER_TIMEOUT).await? {
         ControlReply::BackupReport(report) => report.map(|report| *report),
         _ => None,

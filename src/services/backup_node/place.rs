@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 use crate::errors::CommandError;
 use crate::execution::session::Session;
-use crate::hosts::world::World;
+use crate::hosts::fleet::Fleet;
 
 const SECRET_MODE: u32 = 0o600;
 /// The variable in the secrets with the proxy for a bucket, the webhook and the heartbeat.
@@ -47,7 +47,7 @@ pub(crate) async fn meet_host(session: &Session, to: &str) -> Result<(), Command
     let inventory = session.inventory()?;
     if let Some(address) = inventory.host_of_place(to)
         && inventory.hosts.get(&address).is_some_and(|host| host.host_key.is_empty())
-        && crate::hosts::observe::open(&session.world, &inventory, &address).await.is_ok()
+        && crate::hosts::observe::open(&session.fleet, &inventory, &address).await.is_ok()
     {
         crate::execution::operation::pin_learned(session)?;
     }
@@ -71,7 +71,7 @@ pub(crate) async fn prepare(
         BackupLocation::Directory(path) => {
             (secrets.environment, secrets.files, secrets.prepared_for) =
                 (BTreeMap::new(), BTreeMap::new(), None);
-            Box::pin(directory::check(&session.world, inventory, node, &path)).await?
+            Box::pin(directory::check(&session.fleet, inventory, node, &path)).await?
         }
         BackupLocation::Host { host, path } => {
             Box::pin(host::prepare(session, inventory, node, &host, &path, secrets)).await?
@@ -94,7 +94,7 @@ pub(crate) fn has_other_keys(to: &str, secrets: &Secrets) -> bool {
 
 /// Creates the node's directory for backups, or authorises its key. It is idempotent.
 pub(crate) async fn grant(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     node: &NodeName,
     to: &str,
@@ -102,7 +102,7 @@ pub(crate) async fn grant(
 ) -> Result<(), CommandError> {
     match parse(to)? {
         BackupLocation::Bucket { .. } => Ok(()),
-        BackupLocation::Directory(path) => Box::pin(directory::create(world, inventory, node, &path)).await,
+        BackupLocation::Directory(path) => Box::pin(directory::create(fleet, inventory, node, &path)).await,
         BackupLocation::Host { host, .. } => host::authorise(&host, secrets).await,
     }
 }

@@ -101,12 +101,12 @@ impl Watch {
             ..Scope::of(hosts, session.timeout())
         };
         // Do not pin host keys here. Keys that were accepted in the meantime belong to a job's plan.
-        let mut observed = observe(&session.world, inventory, &scope).await;
+        let mut observed = observe(&session.fleet, inventory, &scope).await;
         self.refused.complete(inventory, &mut observed);
         let at_ms = self.started.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
         let (details, activity) = tokio::join!(
-            operation::details(&session.world, inventory, &observed, std::slice::from_ref(name)),
-            operation::activity(&session.world, inventory, &observed, name),
+            operation::details(&session.fleet, inventory, &observed, std::slice::from_ref(name)),
+            operation::activity(&session.fleet, inventory, &observed, name),
         );
         let diagnosis = Diagnosis::of(inventory, &observed, &details, name)?;
         let problems = diagnosis.problems.clone();

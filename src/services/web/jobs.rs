@@ -153,5 +153,5 @@ fn session_of(job: &Job, outer: &Session) -> Session {
     let settings = Settings { timeout: outer.settings.timeout, ..Settings::default() };
     let session =
         Session::new(outer.store.clone(), ui, settings, job.interrupt.clone(), true, outer.command_loop);
-    Session { world: outer.world.clone(), is_playground: outer.is_playground, ..session }
+    Session { fleet: outer.fleet.clone(), is_playground: outer.is_playground, ..session }
 }

@@ -170,7 +170,7 @@ impl<'s> Site<'s> {
             "groups": Vec::from_iter(inventory.configs.keys()),
             "parameters": Vec::from_iter(PARAMETERS.iter().map(|parameter| parameter.name)),
             "jobs": self.jobs.summaries(),
-            "is_terminal_asking": self.session.world.is_somebody_asked(),
+            "is_terminal_asking": self.session.fleet.is_somebody_asked(),
         })
     }
 

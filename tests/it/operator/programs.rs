@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use dkc::world::program::Program;
+use dkc::fleet::program::Program;
 use dkc_cluster::versions::ProgramVersions;
 
 use super::forecast::confirmed;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dkc::fleet::{Asker, Fleet, Secret};
 use dkc::observe::{Scope, observe};
-use dkc::world::{Asker, Secret, World};
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::ring::{Node, ServiceState};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -85,9 +85,9 @@ impl View {
         let inventory = site.inventory();
         let scope = Scope { is_supervised: true, ..Scope::of(inventory.hosts.keys().cloned(), REPLY_MAX) };
         let observed = tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
-            let world = World::new(Arc::new(NoTerminal));
-            let observed = observe(&world, &inventory, &scope).await;
-            world.close().await;
+            let fleet = Fleet::new(Arc::new(NoTerminal));
+            let observed = observe(&fleet, &inventory, &scope).await;
+            fleet.close().await;
             observed
         });
         let member = |node: &Node| Member {

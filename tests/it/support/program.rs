@@ -6,7 +6,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use dkc::world::program::Program;
+use dkc::fleet::program::Program;
 
 use super::shared;
 

@@ -248,7 +248,7 @@ fn is_current_backup(consumer: &ConsumerStatus) -> bool {
 async fn runs_on_server(session: &Session, inventory: &Inventory, name: &ClusterName) -> bool {
     let hosts = inventory.hosts_of(inventory.servers_of(name));
     let asking = hosts.into_iter().map(|address| async move {
-        let host = session.world.connected(&address).await?;
+        let host = session.fleet.connected(&address).await?;
         host.is_this_machine().await.ok()
     });
     preflight::concurrently(asking).await.contains(&Some(true))

@@ -8,7 +8,7 @@ use dkc_inventory::render::unit_name;
 
 use super::item::Item;
 use crate::execution::session::Session;
-use crate::hosts::world::Script;
+use crate::hosts::fleet::Script;
 
 const ENABLED_UNITS: &str = concat!(
     include_str!("../../../execution/operation/steps/scripts/systemd.sh"),
@@ -29,7 +29,7 @@ pub(crate) async fn enabled_units(
     let units = Vec::from_iter(facts.nodes.keys().map(unit_name));
     let arguments = Vec::from_iter([manager].into_iter().chain(units.iter().map(String::as_str)));
     let script = Script::new("the list of enabled units", ENABLED_UNITS, &arguments, session.timeout());
-    Some(session.world.connected(host).await?.must(script).await.ok()?.text())
+    Some(session.fleet.connected(host).await?.must(script).await.ok()?.text())
 }
 
 pub(crate) fn judge(

@@ -15,7 +15,7 @@ use crate::commands::data::server;
 use crate::errors::{CommandError, Exit, codes, remedy};
 use crate::execution::operation;
 use crate::execution::session::{KeptConnection, RedisConsole, Session};
-use crate::hosts::world::ControlClient;
+use crate::hosts::fleet::ControlClient;
 
 /// How long the slave keeps a connection between two requests for one reply.
 const POLL_KEEP_ALIVE: Duration = Duration::from_secs(5);

@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 use super::{SCRIPT_TIMEOUT, read_lines, write_line};
 use crate::errors::CommandError;
 use crate::execution::session::Session;
+use crate::hosts::fleet::HostError;
 use crate::hosts::observe::{self, WIDTH};
-use crate::hosts::world::WorldError;
 use crate::local::store::{BackupRecord, RECIPIENTS_FILE};
 
 const KIND: &str = "backups";
@@ -56,8 +56,8 @@ impl<'a> RecordHosts<'a> {
     }
 
     /// Writes `copy` to one host. Without it, returns the text of the host's copy.
-    async fn exchange(&self, address: &HostAddress, copy: Option<&HostCopy>) -> Result<String, WorldError> {
-        let host = observe::open(&self.session.world, self.inventory, address).await?;
+    async fn exchange(&self, address: &HostAddress, copy: Option<&HostCopy>) -> Result<String, HostError> {
+        let host = observe::open(&self.session.fleet, self.inventory, address).await?;
         let root = &self.roots[address];
         match copy {
             Some(copy) => write_line(&host, root, KIND, self.cluster, copy).await.map(|()| String::new()),

@@ -14,7 +14,7 @@ use dkc_inventory::edit::is_valid_host;
 use dkc_inventory::model::{Host as HostEntry, Inventory, THIS_MACHINE};
 use serde::{Deserialize, Serialize};
 
-use crate::hosts::world::{Host, HostDetails, Input, Script, WorldError};
+use crate::hosts::fleet::{Host, HostDetails, HostError, Input, Script};
 
 const KIND: &str = "hosts";
 const WRITE: &str = include_str!("scripts/write.sh");
@@ -102,7 +102,7 @@ async fn write_line(
     kind: &str,
     cluster: &ClusterName,
     record: &impl Serialize,
-) -> Result<(), WorldError> {
+) -> Result<(), HostError> {
     let text = serde_json::to_string(record).expect("a record is plain data") + "\n";
     let bytes = text.len().to_string();
     let arguments = [root, cluster.as_str(), &bytes, kind];
@@ -111,7 +111,7 @@ async fn write_line(
 }
 
 /// Returns a host's records of this kind for these clusters, each on its own line.
-async fn read_lines(host: &Host, root: &str, kind: &str, clusters: &[&str]) -> Result<String, WorldError> {
+async fn read_lines(host: &Host, root: &str, kind: &str, clusters: &[&str]) -> Result<String, HostError> {
     let limit = READ_MAX_BYTES.to_string();
     let arguments = [&[root, limit.as_str(), kind][..], clusters].concat();
     Ok(host.must(Script::new("read the host record", READ, &arguments, SCRIPT_TIMEOUT)).await?.text())
@@ -123,7 +123,7 @@ impl HostRecord {
         host: &Host,
         root: &str,
         cluster: &ClusterName,
-    ) -> Result<(), WorldError> {
+    ) -> Result<(), HostError> {
         write_line(host, root, KIND, cluster, self).await
     }
 
@@ -132,7 +132,7 @@ impl HostRecord {
         host: &Host,
         root: &str,
         clusters: &[&str],
-    ) -> Result<Vec<HostRecord>, WorldError> {
+    ) -> Result<Vec<HostRecord>, HostError> {
         Ok(read_lines(host, root, KIND, clusters).await?.lines().filter_map(HostRecord::parse).collect())
     }
 
@@ -153,7 +153,7 @@ pub(crate) struct FoundRoot {
     pub path: String,
 }
 
-pub(crate) async fn find_roots(host: &Host) -> Result<Vec<FoundRoot>, WorldError> {
+pub(crate) async fn find_roots(host: &Host) -> Result<Vec<FoundRoot>, HostError> {
     let text = host.must(Script::new("the search for nodes", FIND_ROOTS, &[], SCRIPT_TIMEOUT)).await?.text();
     let parse = |line: &str| {
         let (owner, path) = line.split_once('\t')?;

@@ -31,7 +31,7 @@ use super::StepError;
 use super::backup_writer::{BackupWriter, SharedProgress};
 use super::overlap::store_overlapping;
 use super::servers::{ANSWER_TIMEOUT, Servers};
-use crate::hosts::world::ControlClient;
+use crate::hosts::fleet::ControlClient;
 use dkc_archive::parallel::read_chunks;
 use dkc_archive::table_load::TableLoad;
 use dkc_archive::twins::BackupTwins;

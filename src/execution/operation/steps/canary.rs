@@ -53,7 +53,7 @@ impl Servers<'_> {
     }
 
     async fn attempt(&self, endpoint: &Endpoint) -> Result<(), String> {
-        let to_text = |error: crate::hosts::world::WorldError| error.to_string();
+        let to_text = |error: crate::hosts::fleet::HostError| error.to_string();
         let mut client = self.client(endpoint).await.map_err(to_text)?;
         let ring = match client.ask(&ControlRequest::Ring, ANSWER_TIMEOUT).await.map_err(to_text)? {
             ControlReply::Ring(Some(ring)) => ring,
@@ -126,7 +126,7 @@ mod tests {
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
     use super::*;
-    use crate::hosts::world::{NoAsker, World};
+    use crate::hosts::fleet::{Fleet, NoAsker};
     use crate::interrupt::Interrupt;
 
     /// Asserts the result of a canary against a mock server that replies to data requests with `answer`.
@@ -158,7 +158,7 @@ mod tests {
             endpoints: std::slice::from_ref(&endpoint),
             inventory: &inventory,
             authority_dir: dir.path(),
-            world: &World::new(Arc::new(NoAsker)),
+            fleet: &Fleet::new(Arc::new(NoAsker)),
             interrupt: &Interrupt::default(),
             on_progress: &|_| {},
             on_warning: &|_| {},

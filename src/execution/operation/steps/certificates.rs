@@ -16,9 +16,9 @@ use dkc_platform::durable_file::{PRIVATE_MODE, PUBLIC_MODE};
 
 use super::StepError;
 use super::host::HostStep;
-use crate::hosts::world::connection_test::public_anchors_path;
-use crate::hosts::world::files::{ExpectedContent, NewFile};
-use crate::hosts::world::{STEP_LIMIT, Script, WorldError};
+use crate::hosts::fleet::connection_test::public_anchors_path;
+use crate::hosts::fleet::files::{ExpectedContent, NewFile};
+use crate::hosts::fleet::{HostError, STEP_LIMIT, Script};
 use crate::local::authority::{self, Authority, Subject};
 
 /// The file in which `join` keeps the slave's key and certificate chain until the slave is installed.
@@ -131,7 +131,7 @@ impl HostStep<'_> {
         let read = |name: &str| {
             let path = staged.join(name);
             std::fs::read_to_string(&path)
-                .map_err(|source| WorldError::Here { what: format!("read {}", path.display()), source })
+                .map_err(|source| HostError::Here { what: format!("read {}", path.display()), source })
         };
         let (node_pem, anchors_pem) = (read(STAGED_NODE)?, read(STAGED_ANCHORS)?);
         self.write_in(dir, layout::TLS_CA, &anchors_pem, PUBLIC_MODE).await?;

@@ -11,7 +11,7 @@ use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
 use super::servers::ANSWER_TIMEOUT;
-use crate::hosts::world::ControlClient;
+use crate::hosts::fleet::ControlClient;
 
 /// The longest wait. It is shorter than the time for which a prepared server declines leadership.
 const WAIT_MAX: Duration = Duration::from_secs(15);

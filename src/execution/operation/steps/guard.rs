@@ -109,7 +109,7 @@ impl<'a> Guard<'a> {
         let mut retry = Retry::within(START_WAIT_MAX, POLL_INTERVAL);
         let observed = loop {
             let observed =
-                Box::pin(observe_awaiting(&session.world, inventory, &guard.scope, &guard.awaited)).await;
+                Box::pin(observe_awaiting(&session.fleet, inventory, &guard.scope, &guard.awaited)).await;
             match guard.recheck.check_start(inventory, &observed, done) {
                 Err(_) if retry.pause().await => {}
                 checked => break checked.map(|()| observed)?,
@@ -214,7 +214,7 @@ impl Execution<'_> {
             let all = &self.guard.scope;
             let hosts = if turn_wait.is_some() { all.hosts.clone() } else { &all.hosts - &state.silent };
             let scope = Scope { hosts, on_view: None, ..*all };
-            state.note(observe_awaiting(self.world, self.inventory, &scope, &self.guard.awaited).await);
+            state.note(observe_awaiting(self.fleet, self.inventory, &scope, &self.guard.awaited).await);
             is_current = true;
         }
         Err(StepError::Interrupted)

@@ -10,7 +10,7 @@ use dkc_platform::retry::Retry;
 
 use super::servers::ANSWER_TIMEOUT;
 use super::service;
-use crate::hosts::world::{Host, WorldError};
+use crate::hosts::fleet::{Host, HostError};
 
 /// How long a slave may take to test the new program, finish its commands and start again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
@@ -31,7 +31,7 @@ pub(super) async fn restart_in_place(
     host: &Host,
     manager: ServiceManager,
     dir: &str,
-) -> Result<Option<RestartProgress>, WorldError> {
+) -> Result<Option<RestartProgress>, HostError> {
     // systemd applies a unit only when it starts a process.
     if service::has_newer_unit(host, manager, dir).await? {
         return Ok(None);

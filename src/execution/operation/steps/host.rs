@@ -21,9 +21,9 @@ use super::super::journal::{Journal, JournalError};
 use super::feed_wait::wait_for_consumers;
 use super::servers::ANSWER_TIMEOUT;
 use super::{handover, service};
-use crate::hosts::world::files::{ExpectedContent, NewFile, Upload};
-use crate::hosts::world::program::Program;
-use crate::hosts::world::{Host, STEP_LIMIT, Script, WorldError};
+use crate::hosts::fleet::files::{ExpectedContent, NewFile, Upload};
+use crate::hosts::fleet::program::Program;
+use crate::hosts::fleet::{Host, HostError, STEP_LIMIT, Script};
 use crate::interrupt::Interrupt;
 use crate::local::authority::AuthorityError;
 use crate::local::store::{holder, now_text};
@@ -52,7 +52,7 @@ const STOPPED_POLLS_TOTAL_MAX: u32 = 16;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
     #[error(transparent)]
-    World(#[from] WorldError),
+    Fleet(#[from] HostError),
     #[error(transparent)]
     Authority(#[from] AuthorityError),
     #[error(transparent)]
@@ -106,7 +106,7 @@ const MAKE_NODE: &str = with_root!(include_str!("scripts/make_node.sh"));
 const RECLAIM_NODE: &str = with_root!(include_str!("scripts/reclaim_node.sh"));
 const CHECK_ROOM: &str = include_str!("scripts/check_room.sh");
 const MOVE_NODE: &str = concat!(
-    include_str!("../../../hosts/world/scripts/alive.sh"),
+    include_str!("../../../hosts/fleet/scripts/alive.sh"),
     with_root!(include_str!("scripts/move_node.sh"))
 );
 /// The time that the copy of a node's directory may take.
@@ -128,7 +128,7 @@ const CHECK_PROGRAM: &str = r#"exec "$1/../bin/$2/dkc" daemon check-directory --
 /// A host action with the context that its execution needs.
 pub(crate) struct HostStep<'a> {
     pub host: &'a Host,
-    pub world: &'a crate::hosts::world::World,
+    pub fleet: &'a crate::hosts::fleet::Fleet,
     pub step: &'a Step,
     /// The host action of `step`.
     pub action: &'a HostAction,
@@ -353,7 +353,7 @@ impl HostStep<'_> {
         text: &str,
         mode: u32,
         replaces: ExpectedContent<'_>,
-    ) -> Result<(), WorldError> {
+    ) -> Result<(), HostError> {
         let operation = self.plan.operation.as_str();
         let dir = self.action.node_dir().unwrap_or_else(|| self.action.root());
         self.host.write_file(NewFile { dir, path, bytes: text.as_bytes(), mode, operation, replaces }).await
@@ -365,7 +365,7 @@ impl HostStep<'_> {
             // No later step waits for this node, for example because it has no quorum. Wait only until it
             // answers, which shows that it runs.
             Ok(()) => self.wait_until(dir, &|_| None).await,
-            Err(WorldError::Failed { status, stderr, .. }) if status != service::STATUS_UNTIL_REBOOT => {
+            Err(HostError::Failed { status, stderr, .. }) if status != service::STATUS_UNTIL_REBOOT => {
                 let (log_tail, log_place) = service::log(self.host, manager, dir, service::LAST_LINES).await;
                 let last_line = stderr.lines().last().unwrap_or_default().trim();
                 let reason = format!("failed to start (status {status}) {last_line}").trim_end().to_owned();
@@ -502,7 +502,7 @@ impl HostStep<'_> {
                 wait_for_consumers(&mut control).await;
                 Ok(())
             }
-            Err(WorldError::NoDaemon { .. }) if self.status(dir).await.is_none() => Ok(()),
+            Err(HostError::NoDaemon { .. }) if self.status(dir).await.is_none() => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

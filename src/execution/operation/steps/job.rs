@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::hosts::world::follow::{LINE_MAX_BYTES, OnLine};
-use crate::hosts::world::{Host, STEP_LIMIT, Script, WorldError};
+use crate::hosts::fleet::follow::{LINE_MAX_BYTES, OnLine};
+use crate::hosts::fleet::{Host, HostError, STEP_LIMIT, Script};
 use crate::with_root;
 
 /// The number of a failed program's last lines that the error shows.
@@ -17,8 +17,8 @@ const PIECE_BYTES: usize = 1024 * 1024;
 const START: &str = with_root!(concat!(include_str!("scripts/job.sh"), include_str!("scripts/job_start.sh")));
 const RUN: &str = concat!(include_str!("scripts/job.sh"), include_str!("scripts/job_run.sh"));
 const STATE: &str = concat!(include_str!("scripts/job.sh"), include_str!("scripts/job_state.sh"));
-const UNDER_LIMIT: &str = include_str!("../../../hosts/world/scripts/under_limit.sh");
-const WITH_PASSWORD: &str = include_str!("../../../hosts/world/scripts/sudo_password.sh");
+const UNDER_LIMIT: &str = include_str!("../../../hosts/fleet/scripts/under_limit.sh");
+const WITH_PASSWORD: &str = include_str!("../../../hosts/fleet/scripts/sudo_password.sh");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobState {
@@ -68,7 +68,7 @@ impl<'a> Job<'a> {
         host: &Host,
         program: &[String],
         limit: Duration,
-    ) -> Result<(), WorldError> {
+    ) -> Result<(), HostError> {
         let limit_s = limit.as_secs().to_string();
         let mut arguments = vec![self.name, RUN, UNDER_LIMIT, WITH_PASSWORD, &limit_s];
         arguments.extend(program.iter().map(String::as_str));
@@ -76,7 +76,7 @@ impl<'a> Job<'a> {
     }
 
     /// Reports the new lines of output, and returns the state. The host bounds the size of the output.
-    pub(crate) async fn poll(&mut self, host: &Host) -> Result<JobState, WorldError> {
+    pub(crate) async fn poll(&mut self, host: &Host) -> Result<JobState, HostError> {
         const ACTION: &str = "reading the program's state";
         loop {
             let (first, count) = ((self.read_bytes + 1).to_string(), PIECE_BYTES.to_string());

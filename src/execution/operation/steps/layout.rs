@@ -13,7 +13,7 @@ use dkc_platform::retry::Retry;
 use super::StepError;
 use super::cluster::StallDetector;
 use super::servers::Servers;
-use crate::hosts::world::{World, WorldError};
+use crate::hosts::fleet::{Fleet, HostError};
 
 /// The timeout for one server's answer. Before a server accepts an order, it asks all tablets and the
 /// standby.
@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Sends the request to one server after another, until one of them gives a final answer.
 pub(crate) async fn ask_layout(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     endpoints: &[Endpoint],
     request: &LayoutRequest,
@@ -35,8 +35,8 @@ pub(crate) async fn ask_layout(
     for endpoint in endpoints.iter().cycle() {
         if let Some(entry) = inventory.host(&endpoint.host) {
             let asking = async {
-                let mut client = world.host(&endpoint.host, &entry).await?.control(&endpoint.dir).await?;
-                Ok::<_, WorldError>(client.ask(&call, ANSWER_TIMEOUT).await?.into_layout())
+                let mut client = fleet.host(&endpoint.host, &entry).await?.control(&endpoint.dir).await?;
+                Ok::<_, HostError>(client.ask(&call, ANSWER_TIMEOUT).await?.into_layout())
             };
             last = match asking.await {
                 Ok(Err(LayoutError::Unavailable(reason))) => reason,
@@ -78,7 +78,7 @@ impl Servers<'_> {
     pub(super) async fn layout_request(&self, request: LayoutRequest) -> Result<LayoutRecord, StepError> {
         tokio::select! {
             () = self.interrupt.pressed(1) => Err(StepError::Interrupted),
-            reply = ask_layout(self.world, self.inventory, self.endpoints, &request) => match reply {
+            reply = ask_layout(self.fleet, self.inventory, self.endpoints, &request) => match reply {
                 Ok(record) => Ok(record),
                 Err(LayoutError::Refused(reason)) => Err(StepError::Illegal(reason)),
                 Err(LayoutError::Unavailable(reason)) => Err(StepError::Refused(reason)),

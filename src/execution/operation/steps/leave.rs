@@ -9,7 +9,7 @@ use dkc_platform::concurrent::join_all;
 use dkc_platform::random;
 
 use super::servers::{ANSWER_TIMEOUT, CHANGE_ANSWER_TIMEOUT, Proposal, Servers};
-use crate::hosts::world::Script;
+use crate::hosts::fleet::Script;
 use crate::local::store::holder;
 
 /// The most servers that are tried in turn to reach the meta group's leader.
@@ -109,7 +109,7 @@ impl Servers<'_> {
         let (id, valid_s) = (&leave.id.0.to_string(), &(HOLDER_SILENT_MS / 1000).to_string());
         let each = leave.notice_roots.iter().map(|(address, root)| async move {
             let entry = self.inventory.host(address)?;
-            let host = self.world.host(address, &entry).await.ok()?;
+            let host = self.fleet.host(address, &entry).await.ok()?;
             let arguments = [action, root, leave.cluster.as_str(), id, valid_s];
             Some(host.must(Script::new("the notice", NOTICE, &arguments, limit)).await.ok()?.text())
         });

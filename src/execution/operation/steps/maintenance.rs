@@ -13,7 +13,7 @@ use dkc_platform::retry::Retry;
 use super::super::journal::Attempt;
 use super::host::{HostStep, StepError, pause};
 use super::job::{Job, JobState};
-use crate::hosts::world::{Host, STEP_LIMIT, Script, WorldError};
+use crate::hosts::fleet::{Host, HostError, STEP_LIMIT, Script};
 use crate::with_root;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const BOOT_IDENTITY: &str = include_str!("scripts/boot_identity.sh");
 const CHECK_REBOOT: &str = with_root!(include_str!("scripts/check_reboot.sh"));
 const REBOOT: &str = with_root!(include_str!("scripts/reboot.sh"));
 
-async fn boot_identity(host: &Host, limit: Duration) -> Result<String, WorldError> {
+async fn boot_identity(host: &Host, limit: Duration) -> Result<String, HostError> {
     Ok(host.must(Script::new("reading the boot id", BOOT_IDENTITY, &[], limit)).await?.text())
 }
 
@@ -116,7 +116,7 @@ impl HostStep<'_> {
         loop {
             let is_last = retry.is_late();
             let polling = async {
-                let host = self.world.host(address, &entry).await?;
+                let host = self.fleet.host(address, &entry).await?;
                 let state = match job.poll(&host).await? {
                     // The program may have deleted its record.
                     JobState::Absent if was_seen => JobState::Killed,
@@ -133,22 +133,22 @@ impl HostStep<'_> {
             match polling.await {
                 Ok(Outcome::Pending(_)) if !is_last => {}
                 Ok(outcome) => return Ok(outcome),
-                Err(refusal @ WorldError::Failed { status: STATUS_REFUSED, .. }) => {
+                Err(refusal @ HostError::Failed { status: STATUS_REFUSED, .. }) => {
                     self.note_attempt(None)?;
                     return Err(refusal.into());
                 }
-                Err(error @ WorldError::Silent { kind: Silence::HostKeyChanged, .. }) => {
+                Err(error @ HostError::Silent { kind: Silence::HostKeyChanged, .. }) => {
                     return Err(error.into());
                 }
-                Err(error @ WorldError::Silent { kind: Silence::Login, .. }) if !was_seen => {
+                Err(error @ HostError::Silent { kind: Silence::Login, .. }) if !was_seen => {
                     return Err(error.into());
                 }
                 Err(error) if is_last => return Ok(Outcome::Pending(error.to_string())),
                 Err(error) => {
                     (self.on_progress)(&format!("trying again: {error}"));
                     // The end of a login can end the program, so a connection that answers stays open.
-                    if !matches!(error, WorldError::Failed { .. }) {
-                        self.world.disconnect(address).await;
+                    if !matches!(error, HostError::Failed { .. }) {
+                        self.fleet.disconnect(address).await;
                     }
                     tokio::time::sleep(RECONNECT_PAUSE).await;
                 }
@@ -181,7 +181,7 @@ impl HostStep<'_> {
         self.note_attempt(Some(Attempt { boot: before.clone(), job: None }))?;
         let mut retry = Retry::within(limit, POLL_INTERVAL);
         // Any other failure usually means that the host has closed the connection.
-        if let Err(refusal @ WorldError::Failed { status: STATUS_REFUSED, .. }) =
+        if let Err(refusal @ HostError::Failed { status: STATUS_REFUSED, .. }) =
             self.host.must(Script::new("the reboot", REBOOT, &[], REBOOT_SCRIPT_TIMEOUT)).await
         {
             return Err(refusal.into());
@@ -191,9 +191,9 @@ impl HostStep<'_> {
             (self.on_progress)(&format!("waiting for the reboot: {state}"));
             pause(&mut retry, self.interrupt, 2).await?;
             // A connection to a host that is gone may look alive for minutes.
-            self.world.disconnect(address).await;
+            self.fleet.disconnect(address).await;
             let asking = async {
-                boot_identity(&self.world.host(address, &entry).await?, REBOOT_SCRIPT_TIMEOUT).await
+                boot_identity(&self.fleet.host(address, &entry).await?, REBOOT_SCRIPT_TIMEOUT).await
             };
             match asking.await {
                 Ok(now) if now != before => return Ok(()),

@@ -63,7 +63,7 @@ pub(crate) use service::{read_log as log, stop as stop_service};
 pub(crate) use trial_restore::trial_restore;
 
 use super::journal::Journal;
-use crate::hosts::world::World;
+use crate::hosts::fleet::Fleet;
 use crate::interrupt::Interrupt;
 use crate::ui::Progress;
 
@@ -75,7 +75,7 @@ pub(crate) struct Execution<'a> {
     pub plan: &'a Plan,
     pub guard: &'a Guard<'a>,
     pub inventory: &'a Inventory,
-    pub world: &'a World,
+    pub fleet: &'a Fleet,
     pub progress: &'a dyn Progress,
     pub interrupt: &'a Interrupt,
     /// The directory of the certificate authorities.
@@ -197,10 +197,10 @@ impl Execution<'_> {
             }
         };
         let entry = self.inventory.host(&step.host).ok_or(StepError::UnknownHost)?;
-        let host = self.world.host(&step.host, &entry).await?;
+        let host = self.fleet.host(&step.host, &entry).await?;
         let doing = host::HostStep {
             host: &host,
-            world: self.world,
+            fleet: self.fleet,
             step,
             action,
             plan: self.plan,
@@ -222,18 +222,18 @@ impl Execution<'_> {
         } else {
             doing.run().await?;
         }
-        doing.leave_receipt(&state.plan_digest, self.world.inventory_id()).await
+        doing.leave_receipt(&state.plan_digest, self.fleet.inventory_id()).await
     }
 
     /// Returns the context for requests to these servers. It reports no progress and no warnings.
     fn servers<'s>(&'s self, endpoints: &'s [Endpoint]) -> Servers<'s> {
-        let Execution { plan, inventory, world, interrupt, authority_dir, .. } = *self;
+        let Execution { plan, inventory, fleet, interrupt, authority_dir, .. } = *self;
         let operation = &plan.operation;
         Servers {
             operation,
             endpoints,
             inventory,
-            world,
+            fleet,
             interrupt,
             authority_dir,
             on_progress: &|_| {},
@@ -299,7 +299,7 @@ mod tests {
 
     use super::*;
     use crate::execution::operation::journal::tests::plan_of;
-    use crate::hosts::world::NoAsker;
+    use crate::hosts::fleet::NoAsker;
 
     #[derive(Default)]
     struct RecordedProgress(Mutex<Vec<String>>);
@@ -353,13 +353,13 @@ mod tests {
             let local = Host { local: true, ..Host::with_defaults() };
             let hosts = [("127.0.0.1".parse().unwrap(), local)].into();
             let inventory = Inventory { hosts, ..Inventory::empty() };
-            let world = World::new(Arc::new(NoAsker));
+            let fleet = Fleet::new(Arc::new(NoAsker));
             let recorded = RecordedProgress::default();
             let execution = Execution {
                 plan: &plan,
                 guard: &Guard::new(Recheck::new(&plan, &BTreeSet::new()), Default::default()),
                 inventory: &inventory,
-                world: &world,
+                fleet: &fleet,
                 progress: &recorded,
                 interrupt: &Interrupt::default(),
                 authority_dir: self.dir.path(),

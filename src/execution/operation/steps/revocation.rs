@@ -212,7 +212,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::hosts::world::{NoAsker, World};
+    use crate::hosts::fleet::{Fleet, NoAsker};
     use crate::interrupt::Interrupt;
 
     const REVOKED: NodeUuid = NodeUuid(Uuid::from_u128(7));
@@ -276,7 +276,7 @@ mod tests {
             operation: "op-00000001",
             endpoints: &endpoints,
             inventory: &inventory,
-            world: &World::new(Arc::new(NoAsker)),
+            fleet: &Fleet::new(Arc::new(NoAsker)),
             interrupt: &Interrupt::default(),
             authority_dir: root.path(),
             on_progress: &|_: &str| {},

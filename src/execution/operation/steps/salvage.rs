@@ -27,7 +27,7 @@ use dkc_inventory::planning::{Action, ClusterAction, Endpoint, NewerSlots, Salva
 use super::backup::{PAGE_TIMEOUT, parse_location, planned_backup, unexpected_reply};
 use super::servers::Servers;
 use super::{Execution, StepError};
-use crate::hosts::world::salvage::Salvager;
+use crate::hosts::fleet::salvage::Salvager;
 use crate::local::stored_texts;
 
 /// A server, and the parts that remain to be copied from it.
@@ -161,7 +161,7 @@ impl Servers<'_> {
             return Err(StepError::Interrupted);
         }
         let entry = self.inventory.host(&endpoint.host).ok_or(StepError::UnknownHost)?;
-        Ok(self.world.host(&endpoint.host, &entry).await?.salvager(&endpoint.dir).await?)
+        Ok(self.fleet.host(&endpoint.host, &entry).await?.salvager(&endpoint.dir).await?)
     }
 
     /// Reads and saves the commit records of the chosen replicas. Also returns the process of the first

@@ -13,8 +13,8 @@ use dkc_platform::concurrent::join_limited;
 use super::CONCURRENT_HOSTS_MAX;
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
+use crate::hosts::fleet::names;
 use crate::hosts::observe;
-use crate::hosts::world::names;
 
 /// Refuses the plan if a host cannot resolve a new server's name, or if a new server's host cannot resolve
 /// the name of another server. `edited` is the inventory that the plan saves before its first step, if any.
@@ -29,7 +29,7 @@ pub(crate) async fn check_server_names(
         return Ok(());
     }
     let saved = session.inventory()?;
-    let (inventory, world) = (edited.unwrap_or(&saved), &session.world);
+    let (inventory, fleet) = (edited.unwrap_or(&saved), &session.fleet);
     // Only the plan's own hosts are asked, because they are known to answer.
     let mut hosts: BTreeSet<HostAddress> = plan.steps.iter().map(|step| step.host.clone()).gather();
     hosts.extend(plan.endpoints().into_iter().map(|endpoint| endpoint.host));
@@ -41,7 +41,7 @@ pub(crate) async fn check_server_names(
             servers.filter(|item| item.ip().is_none() && is_needed(item)).gather();
         if !names.is_empty() {
             lookups.push(async move {
-                let host = observe::open(world, inventory, &address).await.ok()?;
+                let host = observe::open(fleet, inventory, &address).await.ok()?;
                 Some((address, names::unresolvable_on(&host, &names).await))
             });
         }

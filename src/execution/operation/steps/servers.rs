@@ -7,7 +7,7 @@ use dkc_cluster::control::{Cause, ControlReply, ControlRequest, NodeStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::Endpoint;
 
-use crate::hosts::world::{ControlClient, World, WorldError, no_daemon};
+use crate::hosts::fleet::{ControlClient, Fleet, HostError, no_daemon};
 use crate::interrupt::Interrupt;
 
 /// The timeout for a request that a node answers at once.
@@ -21,7 +21,7 @@ pub(crate) struct Servers<'a> {
     pub operation: &'a str,
     pub endpoints: &'a [Endpoint],
     pub inventory: &'a Inventory,
-    pub world: &'a World,
+    pub fleet: &'a Fleet,
     pub interrupt: &'a Interrupt,
     /// The directory of the certificate authorities.
     pub authority_dir: &'a Path,
@@ -47,7 +47,7 @@ pub(super) enum Proposal {
 }
 
 impl Proposal {
-    pub(crate) fn of(reply: Result<ControlReply, WorldError>) -> Proposal {
+    pub(crate) fn of(reply: Result<ControlReply, HostError>) -> Proposal {
         let cause = reply.as_ref().ok().and_then(ControlReply::cause);
         match reply {
             Ok(ControlReply::Error { message, is_outcome_unknown: may_apply, is_unreachable, .. }) => {
@@ -70,7 +70,7 @@ impl Servers<'_> {
         endpoint: &Endpoint,
         request: &ControlRequest,
         limit: Duration,
-    ) -> Result<ControlReply, WorldError> {
+    ) -> Result<ControlReply, HostError> {
         self.client(endpoint).await?.ask(request, limit).await
     }
 
@@ -79,9 +79,9 @@ impl Servers<'_> {
         self.client(endpoint).await.ok()?.status(is_brief, ANSWER_TIMEOUT).await
     }
 
-    pub(crate) async fn client(&self, endpoint: &Endpoint) -> Result<ControlClient, WorldError> {
+    pub(crate) async fn client(&self, endpoint: &Endpoint) -> Result<ControlClient, HostError> {
         let gone = || no_daemon(&endpoint.host, &endpoint.dir, "the host is no longer in the inventory");
         let entry = self.inventory.host(&endpoint.host).ok_or_else(gone)?;
-        self.world.host(&endpoint.host, &entry).await?.control(&endpoint.dir).await
+        self.fleet.host(&endpoint.host, &entry).await?.control(&endpoint.dir).await
     }
 }

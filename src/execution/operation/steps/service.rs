@@ -13,8 +13,8 @@ use dkc_cluster::config::layout;
 use dkc_inventory::observed::ServiceManager;
 use dkc_platform::with_digest;
 
-use crate::hosts::world::digest::digest_of;
-use crate::hosts::world::{Host, Input, STEP_LIMIT, Script, WorldError};
+use crate::hosts::fleet::digest::digest_of;
+use crate::hosts::fleet::{Host, HostError, Input, STEP_LIMIT, Script};
 
 /// The timeout for stopping a node. A graceful stop transfers leaderships first, and the unit's own limit is
 /// 60 s.
@@ -28,7 +28,7 @@ pub(crate) const LAST_LINES: u32 = 12;
 macro_rules! with_systemd {
     ($file:literal) => {
         concat!(
-            include_str!("../../../hosts/world/scripts/alive.sh"),
+            include_str!("../../../hosts/fleet/scripts/alive.sh"),
             $crate::with_root!(include_str!("scripts/systemd.sh")),
             include_str!($file)
         )
@@ -42,7 +42,7 @@ const REMOVE: &str = with_systemd!("scripts/remove_service.sh");
 const UNIT_IS_NEWER: &str = with_systemd!("scripts/unit_is_newer.sh");
 
 const STATE: &str =
-    concat!(include_str!("../../../hosts/world/scripts/alive.sh"), include_str!("scripts/node_state.sh"));
+    concat!(include_str!("../../../hosts/fleet/scripts/alive.sh"), include_str!("scripts/node_state.sh"));
 const LOG: &str = crate::with_root!(include_str!("scripts/node_log.sh"));
 
 fn manager_name(manager: ServiceManager) -> &'static str {
@@ -69,20 +69,20 @@ pub(crate) async fn install(
     unit: &str,
     text: &str,
     operation: &str,
-) -> Result<(), WorldError> {
+) -> Result<(), HostError> {
     let arguments = [manager_name(manager), unit, operation, &digest_of(text.as_bytes())];
     let input = Input::Bytes(text.as_bytes());
     let script = Script { input, ..Script::new("install service", INSTALL, &arguments, STEP_LIMIT) };
     host.must(script).await.map(drop)
 }
 
-pub(crate) async fn start(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
+pub(crate) async fn start(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), HostError> {
     host.must(Script::new("start", START, &[manager_name(manager), dir, &unit_of(dir)], STEP_LIMIT))
         .await
         .map(drop)
 }
 
-pub(crate) async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
+pub(crate) async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), HostError> {
     host.must(Script::new("stop", STOP, &[manager_name(manager), dir, &unit_of(dir)], STOP_TIMEOUT))
         .await
         .map(drop)
@@ -93,7 +93,7 @@ pub(crate) async fn has_newer_unit(
     host: &Host,
     manager: ServiceManager,
     dir: &str,
-) -> Result<bool, WorldError> {
+) -> Result<bool, HostError> {
     if matches!(manager, ServiceManager::Cron | ServiceManager::Supervise) {
         return Ok(false);
     }
@@ -104,7 +104,7 @@ pub(crate) async fn has_newer_unit(
 }
 
 /// Stops the node and removes its service. Its directory stays.
-pub(crate) async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
+pub(crate) async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), HostError> {
     stop(host, manager, dir).await?;
     host.must(Script::new("remove service", REMOVE, &[manager_name(manager), dir, &unit_of(dir)], STEP_LIMIT))
         .await
@@ -120,7 +120,7 @@ pub(crate) enum NodeState {
     Stopped(String),
 }
 
-pub(crate) async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
+pub(crate) async fn state(host: &Host, dir: &str) -> Result<NodeState, HostError> {
     let arguments = [dir, &unit_of(dir)];
     let script = Script::new("look", STATE, &arguments, STEP_LIMIT);
     let output = host.must(script).await?.text().trim().to_owned();

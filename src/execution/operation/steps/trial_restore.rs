@@ -30,7 +30,7 @@ pub(crate) async fn trial_restore(
         operation: "backup-test",
         endpoints: std::slice::from_ref(server),
         inventory,
-        world: &scratch.world,
+        fleet: &scratch.fleet,
         interrupt: &scratch.interrupt,
         authority_dir: &scratch.store.authority_dir(),
         on_progress,

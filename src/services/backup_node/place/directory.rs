@@ -10,9 +10,9 @@ use dkc_inventory::model::{Inventory, NodeName, this_machine};
 use dkc_inventory::system_user::runs_as;
 
 use crate::errors::{Advice, CommandError, codes, remedy};
-use crate::execution::operation::world_error;
+use crate::execution::operation::host_error;
+use crate::hosts::fleet::{Fleet, STEP_LIMIT, Script};
 use crate::hosts::observe::{self, Scope};
-use crate::hosts::world::{STEP_LIMIT, Script, World};
 
 /// The file that shows that the directory's disk is mounted.
 const MARKER: &str = ".dkc-place";
@@ -27,7 +27,7 @@ const CREATE: &str = crate::with_root!(concat!(
 
 /// Returns the plan's line.
 pub(super) async fn check(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     node: &NodeName,
     path: &Path,
@@ -39,22 +39,22 @@ pub(super) async fn check(
             .cause("the directory is on the host of the backup node")
             .next(other_directory(node)));
     }
-    let place = run(world, inventory, node, path, CHECK).await.map_err(CommandError::now_unchanged)?;
+    let place = run(fleet, inventory, node, path, CHECK).await.map_err(CommandError::now_unchanged)?;
     Ok(format!("the backups go to {place}, which stays if the node or the cluster is destroyed"))
 }
 
 pub(super) async fn create(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     node: &NodeName,
     path: &Path,
 ) -> Result<(), CommandError> {
-    run(world, inventory, node, path, CREATE).await.map(drop)
+    run(fleet, inventory, node, path, CREATE).await.map(drop)
 }
 
 /// Returns the directory and its host, for messages.
 async fn run(
-    world: &World,
+    fleet: &Fleet,
     inventory: &Inventory,
     node: &NodeName,
     path: &Path,
@@ -66,15 +66,15 @@ async fn run(
     let failure = |cause: &str| {
         CommandError::new(&codes::BACKUP_FILE, format!("the backup node cannot use {place}")).cause(cause)
     };
-    let host = observe::open(world, inventory, &address).await.map_err(world_error)?;
+    let host = observe::open(fleet, inventory, &address).await.map_err(host_error)?;
     let scope = Scope { wants_manager: true, ..Scope::of([address.clone()], STEP_LIMIT) };
-    let observed = observe::observe(world, inventory, &scope).await;
+    let observed = observe::observe(fleet, inventory, &scope).await;
     let facts = observed.facts(&address).ok_or_else(|| failure("the host does not answer").next("check"))?;
     let user = runs_as(inventory, facts, node);
     let arguments =
         [user.as_deref().unwrap_or("-"), path.as_str(), facts.root.as_str(), node.cluster().as_str()];
     let script = Script::new("prepare the place", script, &arguments, STEP_LIMIT);
-    let output = host.run(script).await.map_err(world_error)?;
+    let output = host.run(script).await.map_err(host_error)?;
     if output.status != 0 {
         return Err(failure(String::from_utf8_lossy(&output.stderr).trim()).next(other_directory(node)));
     }

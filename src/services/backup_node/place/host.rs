@@ -21,10 +21,10 @@ use dkc_cluster::backup_node::Secrets;
 use dkc_inventory::model::{Inventory, NodeName, this_machine};
 
 use crate::errors::{CommandError, codes, remedy};
-use crate::execution::operation::world_error;
+use crate::execution::operation::host_error;
 use crate::execution::session::Session;
+use crate::hosts::fleet::{STEP_LIMIT, Script};
 use crate::hosts::observe;
-use crate::hosts::world::{STEP_LIMIT, Script};
 
 const SURVEY: &str = include_str!("scripts/survey.sh");
 const AUTHORIZED_KEYS: &str = include_str!("scripts/authorized_keys.sh");
@@ -95,9 +95,9 @@ pub(super) async fn prepare(
         return Err(refusal(reason, OTHER_PLACE));
     }
     let address = inventory.host_of(node).unwrap_or_else(this_machine);
-    let node_host = observe::open(&session.world, inventory, &address).await.map_err(world_error)?;
+    let node_host = observe::open(&session.fleet, inventory, &address).await.map_err(host_error)?;
     let found = node_host.run(Script::new("look for ssh", "command -v ssh", &[], STEP_LIMIT)).await;
-    if found.map_err(world_error)?.status != 0 {
+    if found.map_err(host_error)?.status != 0 {
         return Err(refusal(
             format!("{address} has no ssh"),
             "install OpenSSH's client there, or name another host with --on",
@@ -230,9 +230,9 @@ async fn run_here(
     script: &str,
     argument: &str,
 ) -> Result<String, CommandError> {
-    let here = observe::open(&session.world, inventory, &this_machine()).await.map_err(world_error)?;
+    let here = observe::open(&session.fleet, inventory, &this_machine()).await.map_err(host_error)?;
     let output = here.must(Script::new("prepare the SSH key", script, &[argument], STEP_LIMIT)).await;
-    Ok(output.map_err(world_error)?.text())
+    Ok(output.map_err(host_error)?.text())
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@ use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::planning;
 use serde_json::json;
 
-use super::WorldError;
+use super::HostError;
 use super::program::{ARCHITECTURES, OWN_EXE_PATH, Program};
 
 /// Describes the shell's own executable, and the builds for other architectures that accompany it.
-pub fn own() -> Result<planning::Program, WorldError> {
+pub fn own() -> Result<planning::Program, HostError> {
     let path = std::env::current_exe().ok();
     let has_others =
         |path: &PathBuf| ARCHITECTURES.iter().any(|(_, name)| candidate_files(path, name).count() > 0);
@@ -29,8 +29,8 @@ pub fn own() -> Result<planning::Program, WorldError> {
 /// The gate creates the file, because reading the large debug build in every command slows the tests.
 fn cached_description(
     program: &Path,
-    describe: impl FnOnce() -> Result<planning::Program, WorldError>,
-) -> Result<planning::Program, WorldError> {
+    describe: impl FnOnce() -> Result<planning::Program, HostError>,
+) -> Result<planning::Program, HostError> {
     let read = || {
         let path = program.canonicalize().ok()?.with_added_extension("description");
         let text = std::fs::read_to_string(&path).ok()?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use dkc_platform::with_digest;
 use sha2::{Digest as _, Sha256};
 
-use super::{Host, Input, OnBytes, STEP_LIMIT, Script, WorldError};
+use super::{Host, HostError, Input, OnBytes, STEP_LIMIT, Script};
 
 /// Number of bytes to read from a host at a time.
 const PIECE_BYTES: u64 = 4 * 1024 * 1024;
@@ -69,18 +69,13 @@ fn transfer_timeout(bytes: u64) -> Duration {
 
 impl Host {
     /// Copies a file to a path on the host, or into a directory there. Returns the path.
-    pub async fn push(
-        &self,
-        file: &LocalFile,
-        to: &str,
-        on_bytes: OnBytes<'_>,
-    ) -> Result<String, WorldError> {
+    pub async fn push(&self, file: &LocalFile, to: &str, on_bytes: OnBytes<'_>) -> Result<String, HostError> {
         let input = Input::File { path: &file.path, bytes: file.bytes, on_bytes };
         self.push_or_stat(file, to, "push", input).await
     }
 
     /// Returns the path that `push` would write, after the same checks of the destination. It copies nothing.
-    pub(crate) async fn push_place(&self, file: &LocalFile, to: &str) -> Result<String, WorldError> {
+    pub(crate) async fn push_place(&self, file: &LocalFile, to: &str) -> Result<String, HostError> {
         self.push_or_stat(file, to, "look", Input::Nothing).await
     }
 
@@ -90,7 +85,7 @@ impl Host {
         to: &str,
         push_mode: &str,
         input: Input<'_>,
-    ) -> Result<String, WorldError> {
+    ) -> Result<String, HostError> {
         let mode = format!("{:o}", file.mode);
         let arguments = [to, file.name.as_str(), &mode, &file.digest, push_mode];
         let limit = transfer_timeout(file.bytes);
@@ -105,13 +100,13 @@ impl Host {
         file: &str,
         into: &Path,
         on_bytes: OnBytes<'_>,
-    ) -> Result<(PathBuf, u64), WorldError> {
+    ) -> Result<(PathBuf, u64), HostError> {
         let remote = self.stat(file).await?;
         let name = Path::new(file).file_name().unwrap_or_default();
         let path = into.join(name);
         let local_error = |what: &str| {
             let what = format!("{what} {}", path.display());
-            move |source| WorldError::Here { what, source }
+            move |source| HostError::Here { what, source }
         };
         DirBuilder::new()
             .recursive(true)
@@ -140,11 +135,11 @@ impl Host {
     }
 
     /// Returns the size of the file that `pull` would copy.
-    pub(crate) async fn pull_bytes(&self, file: &str) -> Result<u64, WorldError> {
+    pub(crate) async fn pull_bytes(&self, file: &str) -> Result<u64, HostError> {
         Ok(self.stat(file).await?.bytes)
     }
 
-    async fn stat(&self, file: &str) -> Result<RemoteFileInfo, WorldError> {
+    async fn stat(&self, file: &str) -> Result<RemoteFileInfo, HostError> {
         let output = self.must(Script::new("pull", STAT, &[file], DIGEST_TIMEOUT)).await?.text();
         let fields: Vec<&str> = output.split_whitespace().collect();
         let parsed = || {
@@ -155,13 +150,13 @@ impl Host {
         parsed().ok_or_else(|| self.script_error("pull", 0, b"invalid reply"))
     }
 
-    async fn piece(&self, file: &str, number: u64) -> Result<Vec<u8>, WorldError> {
+    async fn piece(&self, file: &str, number: u64) -> Result<Vec<u8>, HostError> {
         let (number, bytes) = (number.to_string(), PIECE_BYTES.to_string());
         let arguments = [file, &number, &bytes];
         Ok(self.must(Script::new("pull", PIECE, &arguments, transfer_timeout(PIECE_BYTES))).await?.stdout)
     }
 
-    fn changed_error(&self, file: &str) -> WorldError {
+    fn changed_error(&self, file: &str) -> HostError {
         self.script_error("pull", 0, format!("{file} changed while it was read").as_bytes())
     }
 }
@@ -210,7 +205,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::hosts::world::local::LocalHost;
+    use crate::hosts::fleet::local::LocalHost;
 
     fn host() -> Host {
         Host::Local(Arc::new(LocalHost::new("127.0.0.1".parse().unwrap())))

@@ -1,4 +1,4 @@
-//! Provides all access to hosts. A [`World`] opens hosts and keeps them open for the session. A [`Host`] has
+//! Provides all access to hosts. A [`Fleet`] opens hosts and keeps them open for the session. A [`Host`] has
 //! the same interface for an SSH connection and for this machine. This module only executes steps, and its
 //! callers decide which.
 //!
@@ -77,7 +77,7 @@ macro_rules! with_root {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum WorldError {
+pub enum HostError {
     #[error("{message}")]
     Silent { host: HostAddress, kind: Silence, message: String },
     #[error("{what} on {host} did not finish within {limit_s} s")]
@@ -191,7 +191,7 @@ impl Host {
     }
 
     /// Runs the script and returns its output, whatever its status.
-    pub async fn run(&self, script: Script<'_>) -> Result<Output, WorldError> {
+    pub async fn run(&self, script: Script<'_>) -> Result<Output, HostError> {
         let (what, limit_s) = (script.what, script.limit.as_secs());
         let output = match self {
             Host::Ssh(host) => host.run(script).await?,
@@ -199,13 +199,13 @@ impl Host {
         };
         // timeout(1) exits with 124 when the time limit on the host expires.
         match output.status {
-            124 => Err(WorldError::TooSlow { host: self.address().clone(), what, limit_s }),
+            124 => Err(HostError::TooSlow { host: self.address().clone(), what, limit_s }),
             _ => Ok(output),
         }
     }
 
     /// Runs the script. A non-zero exit status becomes an error that includes the script's standard error.
-    pub async fn must(&self, script: Script<'_>) -> Result<Output, WorldError> {
+    pub async fn must(&self, script: Script<'_>) -> Result<Output, HostError> {
         let action = script.what;
         let output = self.run(script).await?;
         match output.status {
@@ -215,7 +215,7 @@ impl Host {
     }
 
     /// Opens the control socket of the daemon in `dir`.
-    pub async fn control(&self, dir: &str) -> Result<ControlClient, WorldError> {
+    pub async fn control(&self, dir: &str) -> Result<ControlClient, HostError> {
         match self {
             Host::Ssh(host) => ControlClient::over_ssh(host, dir).await,
             Host::Local(host) => ControlClient::local(host, dir).await,
@@ -228,7 +228,7 @@ impl Host {
         dir: &str,
         request: &ControlRequest,
         limit: Duration,
-    ) -> Result<ControlReply, WorldError> {
+    ) -> Result<ControlReply, HostError> {
         self.control(dir).await?.ask(request, limit).await
     }
 }
@@ -280,8 +280,8 @@ struct Way {
 
 type Slot = tokio::sync::Mutex<Option<(Host, Way)>>;
 
-/// Opens and caches the connections to hosts. Each session has one, and calls [`World::close`] at its end.
-pub struct World {
+/// Opens and caches the connections to hosts. Each session has one, and calls [`Fleet::close`] at its end.
+pub struct Fleet {
     prompts: Arc<login::LoginPrompts>,
     hosts: Mutex<BTreeMap<HostAddress, Arc<Slot>>>,
     private_dir: Mutex<Option<PathBuf>>,
@@ -290,9 +290,9 @@ pub struct World {
     node_ports: Mutex<Option<Arc<NodePorts>>>,
 }
 
-impl World {
+impl Fleet {
     pub fn new(asker: Arc<dyn Asker>) -> Self {
-        World {
+        Fleet {
             prompts: Arc::new(login::LoginPrompts::new(asker)),
             hosts: Mutex::default(),
             private_dir: Mutex::default(),
@@ -302,7 +302,7 @@ impl World {
         }
     }
 
-    /// Makes this the world of a backup node. It then logs in nowhere and runs no script.
+    /// Makes this the fleet of a backup node. It then logs in nowhere and runs no script.
     pub(crate) fn use_node_ports(&self, ports: Arc<NodePorts>) {
         *self.node_ports.lock() = Some(ports);
     }
@@ -321,7 +321,7 @@ impl World {
 
     /// Returns the connection to a host. Opens it on first use, and again if it has died or the host's login
     /// has changed.
-    pub async fn host(&self, address: &HostAddress, host: &model::Host) -> Result<Host, WorldError> {
+    pub async fn host(&self, address: &HostAddress, host: &model::Host) -> Result<Host, HostError> {
         self.connect(address, host, true).await
     }
 
@@ -330,7 +330,7 @@ impl World {
         address: &HostAddress,
         host: &model::Host,
         may_ask_password: bool,
-    ) -> Result<Host, WorldError> {
+    ) -> Result<Host, HostError> {
         let slot = self.hosts.lock().entry(address.clone()).or_default().clone();
         let mut slot = slot.lock().await;
         let HostDetails { ssh_address, identity_file, .. } = self.details_of(address).valid_for(host);
@@ -359,7 +359,7 @@ impl World {
         address: &HostAddress,
         host: &model::Host,
         may_ask_password: bool,
-    ) -> Result<Host, WorldError> {
+    ) -> Result<Host, HostError> {
         if host.local || self.node_ports().is_some() {
             let local =
                 local::LocalHost { node_ports: self.node_ports(), ..local::LocalHost::new(address.clone()) };
@@ -376,7 +376,7 @@ impl World {
         &self,
         address: &HostAddress,
         host: &model::Host,
-    ) -> Result<login::KeyVerdict, WorldError> {
+    ) -> Result<login::KeyVerdict, HostError> {
         let place = self.new_connection_files()?;
         let login = login::Login::host_key_only(address.clone(), host, self.prompts.clone());
         master::look_at_key(place, login, host.port).await
@@ -446,14 +446,14 @@ impl World {
         }
     }
 
-    fn new_connection_files(&self) -> Result<master::ConnectionFiles, WorldError> {
+    fn new_connection_files(&self) -> Result<master::ConnectionFiles, HostError> {
         let (dir, serial) = (self.private_dir()?, self.next_serial.fetch_add(1, Ordering::Relaxed));
         Ok(master::ConnectionFiles { dir, serial })
     }
 
     /// Returns the directory for the masters' sockets, creating it on first use. Only this user can enter it,
     /// because access to a master's socket gives access to the host.
-    fn private_dir(&self) -> Result<PathBuf, WorldError> {
+    fn private_dir(&self) -> Result<PathBuf, HostError> {
         let mut present = self.private_dir.lock();
         if let Some(dir) = present.as_ref() {
             return Ok(dir.clone());
@@ -465,7 +465,7 @@ impl World {
         };
         let dir = runtime.filter(fits).unwrap_or_else(|| PathBuf::from("/tmp")).join(name);
         let created = DirBuilder::new().mode(0o700).create(&dir);
-        created.map_err(|source| WorldError::Here { what: format!("make {}", dir.display()), source })?;
+        created.map_err(|source| HostError::Here { what: format!("make {}", dir.display()), source })?;
         *present = Some(dir.clone());
         Ok(dir)
     }
@@ -478,7 +478,7 @@ fn is_private(dir: &Path) -> bool {
     })
 }
 
-impl Drop for World {
+impl Drop for Fleet {
     /// Cleans up if `close` was not called. Masters also exit on their own after their idle time.
     fn drop(&mut self) {
         if let Some(dir) = self.private_dir.get_mut().take() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::salvage::SalvagedServer;
 
-use super::{ControlClient, Host, Script, WorldError, no_daemon};
+use super::{ControlClient, Host, HostError, Script, no_daemon};
 
 /// Timeout for starting the process. Before it answers, it replays the log as a server would on startup.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -23,7 +23,7 @@ pub struct Salvager {
 impl Host {
     /// Connects to the salvage process for `dir`, starting it if necessary. A process that an interrupted
     /// command left running is reused.
-    pub async fn salvager(&self, dir: &str) -> Result<Salvager, WorldError> {
+    pub async fn salvager(&self, dir: &str) -> Result<Salvager, HostError> {
         if let Ok(salvager) = self.remote_salvager(dir).await {
             return Ok(salvager);
         }
@@ -37,7 +37,7 @@ impl Host {
         self.remote_salvager(dir).await
     }
 
-    async fn remote_salvager(&self, dir: &str) -> Result<Salvager, WorldError> {
+    async fn remote_salvager(&self, dir: &str) -> Result<Salvager, HostError> {
         let mut client = self.control(dir).await?;
         match client.ask(&ControlRequest::Salvage, ANSWER_TIMEOUT).await? {
             ControlReply::Salvaged(found) => Ok(Salvager { client, found: *found }),

@@ -17,7 +17,7 @@ use object::read::elf::{FileHeader, ProgramHeader};
 use object::{LittleEndian, pod};
 use parking_lot::Mutex;
 
-use super::WorldError;
+use super::HostError;
 use super::digest::digest_of;
 
 /// Number of bytes at the start of an ELF file that are read to find its program headers.
@@ -47,14 +47,14 @@ pub struct Program {
 }
 
 impl Program {
-    pub fn read(path: &Path) -> Result<Self, WorldError> {
-        let local_error = |source| WorldError::Here { what: format!("read {}", path.display()), source };
+    pub fn read(path: &Path) -> Result<Self, HostError> {
+        let local_error = |source| HostError::Here { what: format!("read {}", path.display()), source };
         let bytes = read_stripped(path).map_err(local_error)?;
         Ok(Program { digest: digest_of(&bytes), bytes, packed: OnceLock::new() })
     }
 
     /// Returns the running executable, which is also the program to deploy. It is read only once.
-    pub fn own() -> Result<&'static Self, WorldError> {
+    pub fn own() -> Result<&'static Self, HostError> {
         if let Some(program) = OWN_PROGRAM.get() {
             return Ok(program);
         }
@@ -70,7 +70,7 @@ impl Program {
 
     /// Returns the cached program with this digest, or else reads the file. The file's digest is not checked
     /// here. The last program of each architecture is cached, because many hosts receive the same one.
-    pub fn in_file(path: &Path, short_digest: &str) -> Result<Arc<Self>, WorldError> {
+    pub fn in_file(path: &Path, short_digest: &str) -> Result<Arc<Self>, HostError> {
         static RECENT_PROGRAMS: Mutex<Vec<Arc<Program>>> = Mutex::new(Vec::new());
         let mut last = RECENT_PROGRAMS.lock();
         if let Some(program) = last.iter().find(|program| program.short_digest() == short_digest) {

@@ -11,7 +11,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
-use super::WorldError;
+use super::HostError;
 use super::control_line::{decode, encode, exchange, no_daemon};
 use super::local::LocalHost;
 use super::ssh::SshHost;
@@ -34,7 +34,7 @@ enum Transport {
 
 impl ControlClient {
     /// Connects to the daemon in `dir` on a remote host, through a forwarded socket if sshd allows that.
-    pub(crate) async fn over_ssh(host: &Arc<SshHost>, dir: &str) -> Result<Self, WorldError> {
+    pub(crate) async fn over_ssh(host: &Arc<SshHost>, dir: &str) -> Result<Self, HostError> {
         let transport = match host.control_stream(dir).await? {
             Some(stream) => Transport::Stream(BufReader::with_capacity(READ_BUFFER_BYTES, stream)),
             None => Transport::Program(host.clone()),
@@ -43,7 +43,7 @@ impl ControlClient {
     }
 
     /// Connects to the daemon in `dir` on this machine.
-    pub async fn local(host: &LocalHost, dir: &str) -> Result<Self, WorldError> {
+    pub async fn local(host: &LocalHost, dir: &str) -> Result<Self, HostError> {
         match host.control_stream(dir).await {
             Ok(stream) => Ok(Self::on_stream(host.address.clone(), dir, stream)),
             Err(error) => Err(no_daemon(&host.address, dir, &error.to_string())),
@@ -60,7 +60,7 @@ impl ControlClient {
         &mut self,
         request: &ControlRequest,
         limit: Duration,
-    ) -> Result<ControlReply, WorldError> {
+    ) -> Result<ControlReply, HostError> {
         self.ask_while(request, limit, || ()).await
     }
 
@@ -71,7 +71,7 @@ impl ControlClient {
         request: &ControlRequest,
         limit: Duration,
         meanwhile: impl FnOnce(),
-    ) -> Result<ControlReply, WorldError> {
+    ) -> Result<ControlReply, HostError> {
         let line = encode(request).map_err(|reason| self.error(&reason))?;
         let is_write = writes::is_write(request);
         if is_write {
@@ -90,7 +90,7 @@ impl ControlClient {
         line: &str,
         limit: Duration,
         meanwhile: impl FnOnce(),
-    ) -> Result<String, WorldError> {
+    ) -> Result<String, HostError> {
         match &mut self.transport {
             Transport::Program(host) => host.ask_there(&self.dir, line, limit).await,
             Transport::Stream(stream) => {
@@ -107,7 +107,7 @@ impl ControlClient {
         }
     }
 
-    fn error(&self, reason: &str) -> WorldError {
+    fn error(&self, reason: &str) -> HostError {
         no_daemon(&self.host, &self.dir, reason)
     }
 }

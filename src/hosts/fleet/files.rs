@@ -10,7 +10,7 @@ use dkc_platform::with_digest;
 
 use super::digest::digest_of;
 use super::program::Program;
-use super::{Host, Input, OnBytes, STEP_LIMIT, Script, WorldError};
+use super::{Host, HostError, Input, OnBytes, STEP_LIMIT, Script};
 
 /// How long a program upload may make no progress. SSH buffers some megabytes, whose transfer is not visible.
 const UPLOAD_STALL_MAX: Duration = Duration::from_secs(600);
@@ -42,7 +42,7 @@ pub struct NewFile<'a> {
 
 impl Host {
     /// Writes the file atomically. A file that already has the new text counts as written.
-    pub async fn write_file(&self, file: NewFile<'_>) -> Result<(), WorldError> {
+    pub async fn write_file(&self, file: NewFile<'_>) -> Result<(), HostError> {
         let (mode, digest) = (format!("{:o}", file.mode), digest_of(file.bytes));
         let replaces = match file.replaces {
             ExpectedContent::Anything => "*",
@@ -56,7 +56,7 @@ impl Host {
         match output.status {
             0 => Ok(()),
             STATUS_CHANGED => {
-                Err(WorldError::Changed { host: self.address().clone(), path: file.path.to_owned() })
+                Err(HostError::Changed { host: self.address().clone(), path: file.path.to_owned() })
             }
             status => Err(self.script_error("write file", status, &output.stderr)),
         }
@@ -67,7 +67,7 @@ impl Host {
         &self,
         upload: Upload<'_>,
         on_bytes: OnBytes<'_>,
-    ) -> Result<bool, WorldError> {
+    ) -> Result<bool, HostError> {
         let target = format!("{}/{}", upload.dir, upload.name);
         let arguments = [target.as_str(), &upload.program.digest];
         let present =
@@ -100,14 +100,14 @@ impl Host {
         tokio::select! {
             uploaded = self.must(script) => uploaded.map(|_| true),
             () = stalled => {
-                Err(WorldError::TooSlow { host: self.address().clone(), what, limit_s: UPLOAD_STALL_MAX.as_secs() })
+                Err(HostError::TooSlow { host: self.address().clone(), what, limit_s: UPLOAD_STALL_MAX.as_secs() })
             }
         }
     }
 
-    pub(crate) fn script_error(&self, what: &'static str, status: i32, stderr: &[u8]) -> WorldError {
+    pub(crate) fn script_error(&self, what: &'static str, status: i32, stderr: &[u8]) -> HostError {
         let stderr = String::from_utf8_lossy(stderr).into_owned();
-        WorldError::Failed { host: self.address().clone(), what, status, stderr }
+        HostError::Failed { host: self.address().clone(), what, status, stderr }
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::hosts::world::local::LocalHost;
+    use crate::hosts::fleet::local::LocalHost;
 
     fn host() -> Host {
         Host::Local(Arc::new(LocalHost::new("127.0.0.1".parse().unwrap())))

@@ -381,7 +381,7 @@ impl Login {
     pub(crate) fn set_way(&self, route: Vec<Hop>, revoked: Vec<String>) {
         self.state().revoked = revoked;
 
-        // `World::host` runs one login per host at a time, so the route is set only once.
+        // `Fleet::host` runs one login per host at a time, so the route is set only once.
         let _ = self.route.set(route);
     }
 

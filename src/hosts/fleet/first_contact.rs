@@ -11,14 +11,14 @@ use dkc_inventory::model;
 use dkc_platform::concurrent::join_limited;
 
 use super::login::{KeyVerdict, Login};
-use super::{Host, World, master};
+use super::{Fleet, Host, master};
 
 /// Number of hosts whose keys are fetched concurrently.
 const CONCURRENT_HOSTS_MAX: usize = 16;
 /// Minimum number of new keys for a combined question. A single key is confirmed when its host is opened.
 const COMBINED_QUESTION_KEYS_MIN: usize = 2;
 
-impl World {
+impl Fleet {
     /// Returns the connection to a host if the first contact has been made. It never logs in.
     pub(crate) async fn connected(&self, address: &HostAddress) -> Option<Host> {
         let slot = self.hosts.lock().get(address)?.clone();

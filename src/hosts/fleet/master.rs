@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::jump::{self, SshConfig};
 use super::login::{KeyVerdict, Login, LoginStage, SLOW_LOGIN_LIMIT};
 use super::ssh_options::{MASTER_TIMEOUT, options_of_every_connection, silence_option};
-use super::{WorldError, askpass, mux};
+use super::{HostError, askpass, mux};
 
 /// Timeout for establishing the TCP connection and receiving the SSH banner.
 pub(crate) const CONNECT_LIMIT: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ pub(crate) async fn look_at_key(
     place: ConnectionFiles,
     login: Arc<Login>,
     port: u16,
-) -> Result<KeyVerdict, WorldError> {
+) -> Result<KeyVerdict, HostError> {
     let result = log_in(&place, &login, port).await;
     login.gave_up();
     match (login.verdict(), result) {
@@ -77,7 +77,7 @@ pub(crate) async fn look_at_key(
 /// - The host refused a password.
 /// - A busy sshd dropped the connection (`MaxStartups`).
 /// - The host presented its key, and then needed too long for the login.
-pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
+pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), HostError> {
     let own = configuration(login, port).await;
     let mut own = if login.needs_known_hosts() { own.with_authorities().await } else { own };
     login.set_configuration(own.clone());
@@ -94,19 +94,19 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
             LoginStage::OtherKey => {}
             LoginStage::Host
                 if login.gave_password()
-                    && matches!(error, WorldError::Silent { kind: Silence::Login, .. }) =>
+                    && matches!(error, HostError::Silent { kind: Silence::Login, .. }) =>
             {
                 passwords.next().ok_or(error)?;
                 login.forget_refused_password();
             }
             LoginStage::Host
-                if matches!(error, WorldError::Silent { kind: Silence::Timeout, .. })
+                if matches!(error, HostError::Silent { kind: Silence::Timeout, .. })
                     && login.has_reached_host()
                     && login.allow_more_time() => {}
             // No authority has confirmed the certificate, so the plain key must decide.
             LoginStage::Host
                 if !own.authorities.is_empty()
-                    && matches!(error, WorldError::Silent { kind: Silence::Other, .. }) =>
+                    && matches!(error, HostError::Silent { kind: Silence::Other, .. }) =>
             {
                 own.authorities.clear();
                 login.set_configuration(own.clone());
@@ -145,8 +145,8 @@ async fn attempt_login(
     login: &Arc<Login>,
     port: u16,
     own: &SshConfig,
-) -> Result<(), WorldError> {
-    let local_error = |source| WorldError::Here { what: "start ssh".into(), source };
+) -> Result<(), HostError> {
+    let local_error = |source| HostError::Here { what: "start ssh".into(), source };
     let askpass_socket = place.path(".ask");
     let listener = UnixListener::bind(&askpass_socket).map_err(local_error)?;
     let helper = tokio::spawn(askpass::serve(listener, login.clone()));
@@ -320,7 +320,7 @@ fn fixed_options(is_interactive: bool) -> Vec<String> {
 
 /// Checks that the host key was verified and that the master works, and closes the master otherwise. ssh may
 /// exit with 0 without leaving a working socket, so the master must answer a request.
-async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(), WorldError> {
+async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(), HostError> {
     if key_was_checked && is_alive(&Session::resume_mux(master.into(), None)).await {
         return Ok(());
     }
@@ -338,7 +338,7 @@ pub(super) async fn is_alive(session: &Session) -> bool {
     matches!(tokio::time::timeout(MASTER_TIMEOUT, session.check()).await, Ok(Ok(())))
 }
 
-/// Ends all masters in the directory with blocking calls. It is used when a [`super::World`] is dropped
+/// Ends all masters in the directory with blocking calls. It is used when a [`super::Fleet`] is dropped
 /// without being closed.
 pub(crate) fn end_masters_in(dir: &Path) {
     let Ok(entries) = std::fs::read_dir(dir) else { return };
@@ -348,8 +348,8 @@ pub(crate) fn end_masters_in(dir: &Path) {
     }
 }
 
-pub(super) fn silent(login: &Login, kind: Silence, message: String) -> WorldError {
-    WorldError::Silent { host: login.address.clone(), kind, message }
+pub(super) fn silent(login: &Login, kind: Silence, message: String) -> HostError {
+    HostError::Silent { host: login.address.clone(), kind, message }
 }
 
 /// The message for a host whose kernel accepts connections while sshd does not answer. This happens when its
@@ -361,7 +361,7 @@ fn no_answer(limit: Duration) -> String {
 }
 
 /// Builds the error for a failed login, from the host key verdicts and ssh's standard error (`stderr`).
-fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> WorldError {
+fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> HostError {
     if let Some(message) = login.revocation() {
         return silent(login, Silence::Login, message);
     }

@@ -23,7 +23,7 @@ use super::login::{Login, SLOW_LOGIN_LIMIT, Secret};
 use super::master::{ConnectionFiles, is_alive, log_in, silent};
 use super::root_access::{TRY_PASSWORD, WITH_PASSWORD};
 use super::ssh_options::{MASTER_TIMEOUT, SILENCE_LIMIT};
-use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError, mux};
+use super::{HostError, Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, mux};
 
 /// Maximum number of concurrent SSH channels per host. sshd's `MaxSessions` is 10 by default, which leaves
 /// two for the operator's own use of the master.
@@ -60,7 +60,7 @@ pub struct SshHost {
 }
 
 /// Logs in. Failures are classified for exit statuses and advice.
-pub async fn connect(place: ConnectionFiles, login: Arc<Login>, port: u16) -> Result<SshHost, WorldError> {
+pub async fn connect(place: ConnectionFiles, login: Arc<Login>, port: u16) -> Result<SshHost, HostError> {
     start_master(&place, &login, port).await?;
     let master = place.path("");
     let session = Session::resume_mux(master.clone().into_boxed_path(), None);
@@ -83,7 +83,7 @@ pub async fn connect(place: ConnectionFiles, login: Arc<Login>, port: u16) -> Re
     })
 }
 
-async fn start_master(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
+async fn start_master(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), HostError> {
     let result = log_in(place, login, port).await;
     match &result {
         Ok(()) => login.succeeded().await,
@@ -96,12 +96,12 @@ async fn start_master(place: &ConnectionFiles, login: &Arc<Login>, port: u16) ->
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(7);
 
 impl SshHost {
-    pub async fn run(&self, script: Script<'_>) -> Result<Output, WorldError> {
+    pub async fn run(&self, script: Script<'_>) -> Result<Output, HostError> {
         let password = self.password_for(&script).await?;
         Box::pin(self.run_with(script, password)).await
     }
 
-    async fn run_with(&self, script: Script<'_>, password: Option<Secret>) -> Result<Output, WorldError> {
+    async fn run_with(&self, script: Script<'_>, password: Option<Secret>) -> Result<Output, HostError> {
         let (mut child, _channel, until) = self.begin(&script, password).await?;
         let (action, too_slow) = (script.what, self.timeout_error(&script));
         let running = async {
@@ -147,7 +147,7 @@ impl SshHost {
         &self,
         script: &Script<'_>,
         password: Option<Secret>,
-    ) -> Result<(RemoteChild<'_>, SemaphorePermit<'_>, Instant), WorldError> {
+    ) -> Result<(RemoteChild<'_>, SemaphorePermit<'_>, Instant), HostError> {
         let text = [if password.is_some() { WITH_PASSWORD } else { "" }, script.text].concat();
         let RemoteCommand { line, preamble } = command_line(&text, script.arguments, script.limit);
         let mut retry = Retry::times(CHANNEL_ATTEMPTS_MAX, CHANNEL_PAUSE).with_backoff(|pause| pause * 2);
@@ -204,7 +204,7 @@ impl SshHost {
     }
 
     /// Streams the script's output. This occupies one channel until the script ends.
-    pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, WorldError> {
+    pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, HostError> {
         let (mut child, _channel, _) = self.begin(&script, self.password_for(&script).await?).await?;
         let has_started = AtomicBool::new(false);
         let on_own_line = |line: &str| {
@@ -224,13 +224,13 @@ impl SshHost {
     }
 
     /// Returns the sudo password if the script needs it. Only scripts built with `with_root!` do.
-    async fn password_for(&self, script: &Script<'_>) -> Result<Option<Secret>, WorldError> {
+    async fn password_for(&self, script: &Script<'_>) -> Result<Option<Secret>, HostError> {
         if script.text.contains("as_root()") { self.sudo_password().await } else { Ok(None) }
     }
 
     /// Returns the sudo password, asking for it and testing it on first use. Returns `None` if the inventory
     /// says that this host needs no password.
-    pub async fn sudo_password(&self) -> Result<Option<Secret>, WorldError> {
+    pub async fn sudo_password(&self) -> Result<Option<Secret>, HostError> {
         if !self.root_access.takes_password.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -252,18 +252,18 @@ impl SshHost {
         Ok(Some(password.clone()))
     }
 
-    fn timeout_error(&self, script: &Script<'_>) -> WorldError {
-        WorldError::TooSlow { host: self.address.clone(), what: script.what, limit_s: script.limit.as_secs() }
+    fn timeout_error(&self, script: &Script<'_>) -> HostError {
+        HostError::TooSlow { host: self.address.clone(), what: script.what, limit_s: script.limit.as_secs() }
     }
 
-    fn ssh_error(&self, what: &'static str, error: openssh::Error) -> WorldError {
+    fn ssh_error(&self, what: &'static str, error: openssh::Error) -> HostError {
         let source = std::io::Error::other(format!("SSH connection lost: {error}"));
-        WorldError::Broken { host: self.address.clone(), what, source }
+        HostError::Broken { host: self.address.clone(), what, source }
     }
 
     /// Opens a forwarded connection to the control socket of the daemon in `dir`. Returns `None` if sshd
     /// forbids forwarding.
-    pub(crate) async fn control_stream(&self, dir: &str) -> Result<Option<UnixStream>, WorldError> {
+    pub(crate) async fn control_stream(&self, dir: &str) -> Result<Option<UnixStream>, HostError> {
         if *self.forwards.get_or_try_init(|| self.probe_forwarding(dir)).await? {
             self.forward(dir).await.map(Some)
         } else {
@@ -276,7 +276,7 @@ impl SshHost {
     /// A forwarded connection closes at once both if sshd forbids forwarding and if no daemon listens. A
     /// query that runs on the host distinguishes the two cases. If no daemon listens, the test fails and is
     /// repeated on the next use.
-    async fn probe_forwarding(&self, dir: &str) -> Result<bool, WorldError> {
+    async fn probe_forwarding(&self, dir: &str) -> Result<bool, HostError> {
         let broken = |reason: String| no_daemon(&self.address, dir, &reason);
         let line = control_line::encode(&ControlRequest::STATUS).map_err(broken)?;
         let mut stream = BufReader::new(self.forward(dir).await?);
@@ -294,7 +294,7 @@ impl SshHost {
         dir: &str,
         line: &str,
         limit: Duration,
-    ) -> Result<String, WorldError> {
+    ) -> Result<String, HostError> {
         let input = Input::Bytes(line.as_bytes());
         let script = Script { what: "ask the daemon", text: REMOTE_CTL, arguments: &[dir], input, limit };
         let output = self.run(script).await?;
@@ -308,7 +308,7 @@ impl SshHost {
     }
 
     /// Forwards a new private socket to the daemon's control socket, and opens one connection through it.
-    async fn forward(&self, dir: &str) -> Result<UnixStream, WorldError> {
+    async fn forward(&self, dir: &str) -> Result<UnixStream, HostError> {
         let remote_socket = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);
         let name = format!("f{}", self.next_forward.fetch_add(1, Ordering::Relaxed));
         let local_socket = self.master.with_extension(name);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::{Host, Script, WorldError};
+use super::{Host, HostError, Script};
 
 /// Length at which an unfinished line is delivered as a piece of its own.
 pub const LINE_MAX_BYTES: usize = 64 * 1024;
@@ -22,7 +22,7 @@ pub type OnLine<'a> = &'a (dyn Fn(&str) + Send + Sync);
 impl Host {
     /// Runs the script and returns its exit status. Dropping the future closes the script's input, which ends
     /// it.
-    pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, WorldError> {
+    pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, HostError> {
         match self {
             Host::Ssh(host) => host.follow(script, on_line).await,
             Host::Local(host) => host.follow(script, on_line).await,
@@ -62,8 +62,8 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::hosts::world::Input;
-    use crate::hosts::world::local::LocalHost;
+    use crate::hosts::fleet::Input;
+    use crate::hosts::fleet::local::LocalHost;
 
     #[tokio::test]
     async fn lines_arrive_unchanged_and_long_ones_in_pieces() {

@@ -10,12 +10,12 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::WorldError;
+use super::HostError;
 
 const WRITE_SLICE_BYTES: usize = 64 * 1024;
 
-pub(crate) fn no_daemon(host: &HostAddress, dir: &str, reason: &str) -> WorldError {
-    WorldError::NoDaemon { host: host.clone(), dir: dir.into(), reason: reason.into() }
+pub(crate) fn no_daemon(host: &HostAddress, dir: &str, reason: &str) -> HostError {
+    HostError::NoDaemon { host: host.clone(), dir: dir.into(), reason: reason.into() }
 }
 
 pub(crate) fn encode(request: &ControlRequest) -> Result<String, String> {

@@ -12,7 +12,7 @@ use tokio::net::UnixStream;
 use super::follow::{OnLine, read_lines};
 use super::node_ports::NodePorts;
 use super::ssh::{drain, feed};
-use super::{Input, Output, RootAccess, Script, WorldError};
+use super::{HostError, Input, Output, RootAccess, Script};
 
 pub struct LocalHost {
     pub address: HostAddress,
@@ -26,26 +26,26 @@ impl LocalHost {
         LocalHost { address, root_access: RootAccess::default(), node_ports: None }
     }
 
-    fn check_login(&self, what: &'static str) -> Result<(), WorldError> {
+    fn check_login(&self, what: &'static str) -> Result<(), HostError> {
         if self.node_ports.is_none() {
             return Ok(());
         }
         let source = std::io::Error::other("a backup node cannot log in to hosts");
-        Err(WorldError::Broken { host: self.address.clone(), what, source })
+        Err(HostError::Broken { host: self.address.clone(), what, source })
     }
 
-    pub async fn run(&self, script: Script<'_>) -> Result<Output, WorldError> {
+    pub async fn run(&self, script: Script<'_>) -> Result<Output, HostError> {
         let (what, limit) = (script.what, script.limit);
         self.check_login(what)?;
         match tokio::time::timeout(limit, run_in_process_group(script)).await {
             Ok(result) => {
-                result.map_err(|source| WorldError::Broken { host: self.address.clone(), what, source })
+                result.map_err(|source| HostError::Broken { host: self.address.clone(), what, source })
             }
-            Err(_) => Err(WorldError::TooSlow { host: self.address.clone(), what, limit_s: limit.as_secs() }),
+            Err(_) => Err(HostError::TooSlow { host: self.address.clone(), what, limit_s: limit.as_secs() }),
         }
     }
 
-    pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, WorldError> {
+    pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, HostError> {
         let what = script.what;
         self.check_login(what)?;
         let following = async {
@@ -58,7 +58,7 @@ impl LocalHost {
             read_lines(child.stdout.take(), on_line).await?;
             Ok(child.wait().await?.code().unwrap_or(-1))
         };
-        following.await.map_err(|source| WorldError::Broken { host: self.address.clone(), what, source })
+        following.await.map_err(|source| HostError::Broken { host: self.address.clone(), what, source })
     }
 
     /// Connects to the control socket of the daemon in `dir`.
@@ -78,7 +78,7 @@ const INITIAL_NAMESPACE: &str = "pid:[4026531836]";
 impl super::Host {
     /// Returns whether dkc runs on this host, even if it reaches the host over SSH. The machine id cannot
     /// decide this, because clones share it.
-    pub(crate) async fn is_this_machine(&self) -> Result<bool, WorldError> {
+    pub(crate) async fn is_this_machine(&self) -> Result<bool, HostError> {
         let script = || Script::new("identifying the machine", KERNEL_IDENTITY, &[], super::STEP_LIMIT);
         let own = LocalHost::new(self.address().clone()).run(script()).await?;
         Ok(runs_on(&own.text(), &self.must(script()).await?.text()))
@@ -115,7 +115,7 @@ async fn run_in_process_group(script: Script<'_>) -> std::io::Result<Output> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hosts::world::Host;
+    use crate::hosts::fleet::Host;
 
     #[tokio::test]
     async fn this_machine_is_recognised_by_its_kernel_and_namespaces() {
