@@ -12,7 +12,7 @@
 //! ```text
 //!  line         the program's arguments, the prompt and batches; grammar, parser and audit log
 //!  commands     one module for each verb
-//!  services     the backup node, and the server of the web page
+//!  web          the server of the web page
 //!  execution    the session; observe → plan → confirm → carry out → record
 //!  words        arguments, names and short forms that commands share
 //!  local        the inventory's directory, and the certificate authorities
@@ -55,8 +55,8 @@ mod hosts;
 pub mod interrupt;
 mod line;
 mod local;
-mod services;
 pub mod ui;
+mod web;
 mod words;
 
 pub use hosts::{fleet, observe};

@@ -12,6 +12,7 @@ mod key;
 mod latest;
 mod lookup;
 pub(crate) mod newest_data;
+pub(crate) mod node;
 mod parameters;
 mod parent;
 pub(super) mod places;

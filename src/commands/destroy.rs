@@ -5,11 +5,11 @@ use dkc_base::ids::SlaveId;
 use dkc_inventory::planning::{self, DestroyRequest, DestroyTarget};
 use dkc_inventory::ring_facts::RingFacts;
 
+use crate::commands::backup::node::place;
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::local::authority::save_revocations;
-use crate::services::backup_node::place;
 use crate::words::arguments::NamedCluster;
 use crate::words::spellings::REMOVE_VERBS;
 use crate::words::syntax::{Mark, Syntax};

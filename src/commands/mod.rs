@@ -12,7 +12,7 @@ pub(crate) mod audit;
 pub(crate) mod authority;
 pub(crate) mod autoscale;
 pub(crate) mod backup;
-pub(crate) mod backup_node;
+pub(crate) mod backup_setup;
 pub(crate) mod bench;
 pub(crate) mod change_members;
 pub(crate) mod check;

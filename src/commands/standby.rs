@@ -14,7 +14,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::backup::{DEFAULT_DIRECTORY, create, time_of};
-use super::backup_node::follow_promotion;
+use super::backup_setup::follow_promotion;
 use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use super::register::parse_config;
 use super::{launch, start};

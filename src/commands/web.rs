@@ -9,7 +9,7 @@ use crate::errors::{CommandError, codes};
 use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::hosts::observe::{DOWN_TIMEOUT, Scope};
-use crate::services::web::{Forms, Launcher, Site};
+use crate::web::{Forms, Launcher, Site};
 use crate::words::syntax::{Mark, Shape, Syntax};
 
 /// Show and change clusters in a browser

@@ -10,13 +10,13 @@ use super::cli::{self, Command, CommandLine};
 use super::grammar::{self, Words};
 use super::{batch, environment, repl, runner, shell_completion};
 use crate::commands;
+use crate::commands::backup::node::access::NodeAccess;
+use crate::commands::backup::node::{self as backup_node};
 use crate::errors::{CommandError, Exit};
 use crate::execution::session::Session;
 use crate::hosts::fleet;
 use crate::interrupt::Interrupt;
 use crate::local::store::Store;
-use crate::services::backup_node::access::NodeAccess;
-use crate::services::backup_node::{self};
 use crate::ui::Ui;
 use crate::words::complete;
 

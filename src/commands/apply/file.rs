@@ -19,7 +19,7 @@ use dkc_inventory::spec::{self, BackupSpec, ClusterSpec, SPEC_MAX_BYTES};
 use uuid::Uuid;
 
 use super::hosts::{NamedLogins, resolve};
-use crate::commands::backup_node::{NodeChange, complete_spec};
+use crate::commands::backup_setup::{NodeChange, complete_spec};
 use crate::commands::register::NewPassword;
 use crate::commands::{change_members, deploy, launch, status};
 use crate::errors::{CommandError, codes};
@@ -54,7 +54,7 @@ pub(crate) async fn run(session: &mut Session, path: &Path, options: Options) ->
         CommandError::from(error).causes(place)
     };
     if let BackupSpec::On { settings, .. } = &spec.backup {
-        crate::services::backup_node::place::meet_host(session, &settings.to).await?;
+        crate::commands::backup::node::place::meet_host(session, &settings.to).await?;
     }
     let inventory = session.inventory()?;
     spec::spec_hosts(&inventory, &spec).map_err(|error| located(&spec, &inventory, error))?;

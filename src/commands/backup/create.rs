@@ -13,11 +13,11 @@ use super::{
     DEFAULT_DIRECTORY, absolute_text, describe, format_from_option, location, location_text, parent,
     path_text,
 };
+use crate::commands::backup::node::place::for_admin;
 use crate::errors::{CommandError, codes, remedy};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::local::store::RECIPIENTS_FILE;
-use crate::services::backup_node::place::for_admin;
 use crate::words::arguments::{CLUSTER, OptionalCluster};
 use dkc_archive::owners::{Owners, short_id};
 use dkc_archive::{self as archive, ArchiveError, Backup, BackupLocation, seal};

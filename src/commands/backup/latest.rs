@@ -14,9 +14,9 @@ use dkc_inventory::model::Inventory;
 
 use super::places::{NOTHING_FOUND, RememberedPlace, only_place_with};
 use super::{format_from_option, location, time_of};
+use crate::commands::backup::node::NODE_DESCRIPTION;
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
-use crate::services::backup_node::NODE_DESCRIPTION;
 use dkc_archive::owners::{short_id, was_cluster_recreated};
 use dkc_archive::{self as archive, BackupEntry, BackupLocation, Manifest};
 

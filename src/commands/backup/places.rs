@@ -7,9 +7,9 @@ use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_platform::clock::now_ms;
 
 use super::{format_from_option, location};
+use crate::commands::backup::node::place::for_admin;
 use crate::errors::{CommandError, codes, remedy};
 use crate::execution::session::Session;
-use crate::services::backup_node::place::for_admin;
 use dkc_archive::{self as archive, ArchiveError, BackupEntry, BackupLocation, Manifest, continuous};
 
 /// Describes a place that looks empty. A directory may be on another machine, or may not be mounted.

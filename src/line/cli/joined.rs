@@ -1,7 +1,7 @@
 //! Joins the subcommands of the verbs `register` and `backup` with those of `app` and `backup_node`. These
 //! two modules build on the verbs' modules, which therefore cannot list them.
 
-use crate::commands::{app, backup, backup_node, register};
+use crate::commands::{app, backup, backup_setup, register};
 use crate::errors::CommandError;
 use crate::execution::session::Session;
 use crate::words::behaviour::{Behaviour, DryRun, Local, Remote};
@@ -33,8 +33,8 @@ pub(crate) async fn register(session: &mut Session, args: Register) -> Result<()
 pub enum Backup {
     #[command(flatten)]
     Files(Box<backup::Args>),
-    Enable(Box<backup_node::EnableArgs>),
-    Disable(backup_node::DisableArgs),
+    Enable(Box<backup_setup::EnableArgs>),
+    Disable(backup_setup::DisableArgs),
 }
 
 impl Backup {
@@ -49,7 +49,7 @@ impl Backup {
 pub(crate) async fn backup(session: &mut Session, args: Backup) -> Result<(), CommandError> {
     match args {
         Backup::Files(args) => backup::run(session, *args).await,
-        Backup::Enable(args) => Box::pin(backup_node::enable(session, *args)).await,
-        Backup::Disable(args) => Box::pin(backup_node::disable(session, args)).await,
+        Backup::Enable(args) => Box::pin(backup_setup::enable(session, *args)).await,
+        Backup::Disable(args) => Box::pin(backup_setup::disable(session, args)).await,
     }
 }

@@ -25,9 +25,8 @@ fn the_web_page_passes_its_type_and_format_checks() {
 
 #[test]
 fn every_form_is_a_command_with_its_options_and_is_translated() {
-    let forms: Vec<Value> =
-        serde_json::from_str(include_str!("../../../src/services/web/page/forms.json")).unwrap();
-    let translations = include_str!("../../../src/services/web/page/words.js").replace('"', "");
+    let forms: Vec<Value> = serde_json::from_str(include_str!("../../../src/web/page/forms.json")).unwrap();
+    let translations = include_str!("../../../src/web/page/words.js").replace('"', "");
     let grammar = dkc::cli::line();
     for form in &forms {
         let verbs = form["command"].as_str().unwrap().split(' ');

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::evidence::Verdict;
 use crate::commands::backup::create::default_name;
-use crate::services::backup_node::BASE_DESCRIPTION;
+use crate::commands::backup::node::BASE_DESCRIPTION;
 use crate::ui::Ui;
 use dkc_archive::continuous::{Segment, SegmentName};
 use dkc_archive::owners::short_id;

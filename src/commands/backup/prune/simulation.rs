@@ -19,9 +19,9 @@ use dkc_kv::change::{Attributes, Change, Edit, Slots};
 use serde_json::json;
 
 use super::*;
-use crate::services::backup_node::service::audit::Request;
-use crate::services::backup_node::service::schedule::tests::settings;
-use crate::services::backup_node::service::schedule::{Outcome, Schedule, Task};
+use crate::commands::backup::node::service::audit::Request;
+use crate::commands::backup::node::service::schedule::tests::settings;
+use crate::commands::backup::node::service::schedule::{Outcome, Schedule, Task};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;

@@ -26,11 +26,11 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::joined_slaves;
 
 use self::item::Item;
+use crate::commands::backup::node::place;
 use crate::errors::CommandError;
 use crate::execution::preflight;
 use crate::execution::session::Session;
 use crate::local::store::RECIPIENTS_FILE;
-use crate::services::backup_node::place;
 use crate::ui::numbers;
 
 /// The topics in the order of the output.

@@ -17,13 +17,13 @@ use dkc_platform::clock::now_ms;
 use uuid::Uuid;
 
 use super::proof;
+use crate::commands::backup::node::{self as backup_node, place};
 use crate::errors::CommandError;
 use crate::execution::operation::host_record::backups::RecordHosts;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::hosts::fleet::{HostError, STEP_LIMIT, Script};
 use crate::hosts::observe::home_of;
-use crate::services::backup_node::{self, place};
 use dkc_archive::BackupLocation;
 
 const READ_IF_PRESENT: &str = r#"[ ! -e "$1" ] || cat "$1""#;

@@ -5,7 +5,7 @@ use dkc_cluster::backup_node::{Findings, Job, Report, Secrets, Settings};
 use serde::{Deserialize, Serialize};
 
 use super::schedule::Schedule;
-use crate::services::backup_node::watch::Alerts;
+use crate::commands::backup::node::watch::Alerts;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -13,8 +13,8 @@ use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_platform::durable_file;
 
 use super::state::State;
-use crate::services::backup_node::LEDGER_FILE;
-use crate::services::backup_node::place::PROXY_VARIABLE;
+use crate::commands::backup::node::LEDGER_FILE;
+use crate::commands::backup::node::place::PROXY_VARIABLE;
 use crate::ui::Ui;
 
 const STATE_MODE: u32 = 0o600;

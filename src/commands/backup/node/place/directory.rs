@@ -20,7 +20,7 @@ const CHECK: &str = include_str!("scripts/check_directory.sh");
 const CREATE: &str = crate::with_root!(concat!(
     include_str!("scripts/check_directory.sh"),
     "[ \"$1\" = - ] || {\n",
-    include_str!("../../../execution/operation/steps/scripts/make_user.sh"),
+    include_str!("../../../../execution/operation/steps/scripts/make_user.sh"),
     "}\n",
     include_str!("scripts/make_directory.sh")
 ));

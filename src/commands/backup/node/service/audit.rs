@@ -10,8 +10,8 @@ use dkc_archive::audit::{Ledger, Scope};
 use dkc_base::ids::{ClusterId, ClusterName};
 use serde::{Deserialize, Serialize};
 
+use crate::commands::backup::node::{BASE_DESCRIPTION, NODE_DESCRIPTION};
 use crate::interrupt::Interrupt;
-use crate::services::backup_node::{BASE_DESCRIPTION, NODE_DESCRIPTION};
 use crate::ui::Ui;
 
 const DAY_MS: u64 = 86_400_000;

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::command::{self, Failure};
 use super::node::Node;
 use super::state::State;
-use crate::services::backup_node::watch::{Receiver, RequestError, failure_signal, request};
+use crate::commands::backup::node::watch::{Receiver, RequestError, failure_signal, request};
 
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 /// The pause while a new problem waits to be posted.

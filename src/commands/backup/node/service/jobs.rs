@@ -17,9 +17,9 @@ use super::audit::{Request, Verdict};
 use super::command::{self, Failure};
 use super::node::Node;
 use super::schedule::{Outcome, Task};
+use crate::commands::backup::node::{LEDGER_FILE, NODE_DESCRIPTION, place};
 use crate::errors::codes;
 use crate::local::store::Store;
-use crate::services::backup_node::{LEDGER_FILE, NODE_DESCRIPTION, place};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// An audit or a pruning that takes longer is killed, because it blocks the other jobs. A backup and its test

@@ -310,14 +310,14 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
         webhook: url_change("--webhook", args.webhook.as_ref(), args.webhook_file.as_deref())?,
         heartbeat: url_change("--heartbeat", args.heartbeat.as_ref(), args.heartbeat_file.as_deref())?,
         proxy: url_change("--proxy", args.proxy.as_ref(), None)?,
-        access: crate::services::backup_node::place::Access {
+        access: crate::commands::backup::node::place::Access {
             is_renewed: args.to.is_some() || args.instance_role.is_some(),
             role_url: args.instance_role.as_ref().map(|url| url.to_string()),
         },
         inherited: None,
     };
     let mut settings = args.settings(session, &inventory, &cluster)?;
-    crate::services::backup_node::place::meet_host(session, &settings.to).await?;
+    crate::commands::backup::node::place::meet_host(session, &settings.to).await?;
     let (host, hosts) = args.host(session, &cluster).await?;
     if !args.unencrypted {
         protect_new_place(session, &hosts.inventory, (&cluster, &host), &mut settings)?;
@@ -335,7 +335,7 @@ fn protect_new_place(
     let is_new =
         inventory.recorded_backup_node(cluster).is_none_or(|present| present.settings.to != settings.to);
     if is_new && settings.encrypt_to.is_empty() {
-        let place = crate::services::backup_node::place::on_host(inventory, host, &settings.to)?;
+        let place = crate::commands::backup::node::place::on_host(inventory, host, &settings.to)?;
         settings.encrypt_to = encryption::recipients_for(session, cluster, &settings.to, &place)?;
     }
     Ok(())

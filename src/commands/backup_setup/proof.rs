@@ -9,11 +9,11 @@ use dkc_inventory::backup_node::BackupNode;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_platform::retry::Retry;
 
+use crate::commands::backup::node as backup_node;
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
 use crate::hosts::fleet::{ControlClient, HostError};
 use crate::hosts::observe::home_of;
-use crate::services::backup_node;
 
 const IDLE_LIMIT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
