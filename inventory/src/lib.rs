@@ -76,7 +76,7 @@ mod files;
 pub mod planning;
 mod reports;
 mod wanted;
-mod words;
+mod wording;
 
 pub use deployment::{config_drift, render, scrape_config};
 pub use facts::{enrolled, liveness, observed, replicas, ring_facts, system_user};
@@ -85,7 +85,7 @@ pub use reports::{
     autoscale, certificates, check, cross_check, live, rollback, show, sizing, status, troubles,
 };
 pub use wanted::{backup_node, fitted, generation, model, names, parameters, twins};
-pub use words::{calendar, document, error_ids, problem, remedy, secrets};
+pub use wording::{calendar, document, error_ids, problem, remedy, secrets};
 
 /// The longest list of hosts, servers or slaves that a terminal shows in full. For longer lists it shows the
 /// unusual entries and counts the rest.

@@ -13,7 +13,7 @@ use dkc_base::ids::Namespace;
 use dkc_base::ids::NodeUuid;
 #[cfg(not(feature = "simulation"))]
 use dkc_cluster::config::Protocol;
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, paths};
 use dkc_node::config::ConfigError;
 #[cfg(not(feature = "simulation"))]
 use dkc_node::slave_error::SlaveError;
@@ -39,11 +39,11 @@ const CTL_TIMEOUT: Duration = Duration::from_secs(90);
 )]
 struct Arguments {
     #[command(subcommand)]
-    command: Command,
+    command: DaemonCommand,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum DaemonCommand {
     /// Run the node in the foreground until SIGTERM
     Run {
         #[command(flatten)]
@@ -194,15 +194,15 @@ impl From<BackgroundError> for Failure {
     }
 }
 
-fn run_command(command: Command) -> Result<ExitCode, Failure> {
+fn run_command(command: DaemonCommand) -> Result<ExitCode, Failure> {
     match command {
-        Command::Run { directory, trial: None } => run_node(&directory.path)?,
-        Command::Run { directory, trial: Some(_) } => {
+        DaemonCommand::Run { directory, trial: None } => run_node(&directory.path)?,
+        DaemonCommand::Run { directory, trial: Some(_) } => {
             crate::start::check_slave(&directory.path, &config::read(&directory.path)?)?
         }
         #[cfg(not(feature = "simulation"))]
-        Command::Slave(arguments) => run_slave(arguments)?,
-        Command::Supervise { directory, foreground } => {
+        DaemonCommand::Slave(arguments) => run_slave(arguments)?,
+        DaemonCommand::Supervise { directory, foreground } => {
             config::read(&directory.path)?;
             if foreground {
                 supervise::run(&directory.path).map_err(Failure::new)?
@@ -210,38 +210,38 @@ fn run_command(command: Command) -> Result<ExitCode, Failure> {
                 supervise::start(&directory.path).map_err(Failure::new)?
             }
         }
-        Command::Salvage { directory, foreground } => {
+        DaemonCommand::Salvage { directory, foreground } => {
             if foreground {
                 salvage(&directory.path)?
             } else {
                 background::start("salvage", &directory.path)?
             }
         }
-        Command::Stop(directory) => supervise::stop(&directory.path).map_err(Failure::new)?,
-        Command::Init { directory, uuid } => {
+        DaemonCommand::Stop(directory) => supervise::stop(&directory.path).map_err(Failure::new)?,
+        DaemonCommand::Init { directory, uuid } => {
             let is_new = crate::start::initialise(&directory.path, uuid)?;
             println!("{}", if is_new { "made" } else { "already there" });
         }
-        Command::CheckConfig(directory) => {
+        DaemonCommand::CheckConfig(directory) => {
             for warning in config::read(&directory.path)?.warnings() {
                 println!("warning: {warning}");
             }
             println!("ok");
         }
         #[cfg(not(feature = "simulation"))]
-        Command::CheckDirectory(directory) => {
+        DaemonCommand::CheckDirectory(directory) => {
             config::read(&directory.path)?;
             dkc_server::check_formats(&directory.path).map_err(StartError::from)?;
             println!("ok");
         }
-        Command::Ctl { directory, words } => return ctl(&directory.path, &request_line(&words)?),
-        Command::Version { json: true } => {
+        DaemonCommand::Ctl { directory, words } => return ctl(&directory.path, &request_line(&words)?),
+        DaemonCommand::Version { json: true } => {
             let json = serde_json::to_string(&versions::own());
             let bug =
                 |error: serde_json::Error| Failure { message: error.to_string(), status: fatal::EXIT_BUG };
             println!("{}", json.map_err(bug)?);
         }
-        Command::Version { json: false } => println!("dkcd {}", env!("CARGO_PKG_VERSION")),
+        DaemonCommand::Version { json: false } => println!("dkcd {}", env!("CARGO_PKG_VERSION")),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -301,7 +301,7 @@ fn run_node(directory: &Path) -> Result<(), Failure> {
 /// Clients are waiting, so this skips the steps before a start. The process is confined already.
 fn take_over(directory: &Path, inheritance: &mut Inheritance) -> Result<(), Failure> {
     let config = match inheritance.returned_config() {
-        Some(text) => NodeConfig::parse(text, layout::CONFIG).map_err(ConfigError::from)?,
+        Some(text) => NodeConfig::parse(text, paths::CONFIG).map_err(ConfigError::from)?,
         None => config::read(directory)?,
     };
     logging::begin(&config.parameters);
@@ -383,7 +383,7 @@ fn request_line(args: &[String]) -> Result<String, Failure> {
 }
 
 fn ctl(directory: &Path, line: &str) -> Result<ExitCode, Failure> {
-    let path = directory.join(layout::CONTROL_SOCKET);
+    let path = directory.join(paths::CONTROL_SOCKET);
     let answer = control::ask(&path, line, CTL_TIMEOUT)
         .map_err(|error| Failure::new(format!("{}: {error}; is the node running?", path.display())))?;
     print!("{answer}");

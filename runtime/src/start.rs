@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dkc_base::ids::NodeUuid;
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, paths};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_platform::{durable_file, fatal, notify, worker};
 use dkc_server::{ServerProcess, StartError};
@@ -31,9 +31,9 @@ pub(crate) fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, Start
         Err(StartError::NoIdentity { .. }) => {}
         Err(error) => return Err(error),
     }
-    let path = directory.join(layout::IDENTITY);
+    let path = directory.join(paths::IDENTITY);
     let fail = |source| StartError::File { path: path.clone(), source };
-    let folder = directory.join(layout::DATA_DIR);
+    let folder = directory.join(paths::DATA_DIR);
     durable_file::create_private_directory(&folder).map_err(fail)?;
     let write = || {
         durable_file::replace(&path, format!("{uuid}\n").as_bytes(), UUID_FILE_MODE)?;
@@ -47,12 +47,12 @@ pub(crate) fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, Start
 /// as missing, so [`initialise`] can replace it.
 fn is_identity_torn(directory: &Path, identity: &str) -> bool {
     let may_exist = |name: &str| directory.join(name).try_exists().unwrap_or(true);
-    let has_data = may_exist(layout::RAFT_LOG_DIR) || may_exist(layout::STATE_DIR);
+    let has_data = may_exist(paths::RAFT_LOG_DIR) || may_exist(paths::STATE_DIR);
     identity.trim_matches(['\0', '\n', ' ']).is_empty() && !has_data
 }
 
 fn check_identity(directory: &Path, wanted: NodeUuid) -> Result<(), StartError> {
-    let path = directory.join(layout::IDENTITY);
+    let path = directory.join(paths::IDENTITY);
     match std::fs::read_to_string(&path) {
         Ok(text) if text.trim() == wanted.to_string() => Ok(()),
         Ok(text) if is_identity_torn(directory, &text) => Err(StartError::NoIdentity { path }),
@@ -70,8 +70,8 @@ fn check_identity(directory: &Path, wanted: NodeUuid) -> Result<(), StartError> 
 fn check_not_removed(directory: &Path) -> Result<(), StartError> {
     let removed = |path, words| StartError::Removed { path, words };
     let put_back = |path, words| StartError::PutBack { path, words };
-    check_no_mark(directory.join(layout::REMOVED), removed)?;
-    check_no_mark(directory.join(layout::PUT_BACK), put_back)
+    check_no_mark(directory.join(paths::REMOVED), removed)?;
+    check_no_mark(directory.join(paths::PUT_BACK), put_back)
 }
 
 fn check_no_mark(path: PathBuf, refused: impl Fn(PathBuf, String) -> StartError) -> Result<(), StartError> {
@@ -145,7 +145,7 @@ async fn lock_and_run(
     stopped: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
     // A restart in place closes the file, so the next program can take the lock.
-    let mut lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK))?;
+    let mut lock = DirectoryLock::take(&directory.join(paths::DAEMON_LOCK))?;
     let ended = run_locked(directory, config, lock.follows_failure(), inheritance, stopped).await;
     if ended.is_err() {
         lock.note_failure();
@@ -162,13 +162,13 @@ async fn run_locked(
 ) -> Result<(), StartError> {
     check_identity(&directory, config.node_uuid)?;
     check_not_removed(&directory)?;
-    let data = directory.join(layout::DATA_DIR);
+    let data = directory.join(paths::DATA_DIR);
     durable_file::sync_directories_in(&data).map_err(|source| StartError::File { path: data, source })?;
     dkc_platform::watchdog::start();
     let warnings = config.warnings();
     // Log the warnings only after a successful start, so that a failed start prints one clear line.
     let ready = move || {
-        warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", layout::CONFIG));
+        warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", paths::CONFIG));
         notify::notify(notify::READY);
     };
     if let Some(interval) = notify::watchdog_interval() {

@@ -19,7 +19,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dkc_cluster::config::{Role, layout};
+use dkc_cluster::config::{Role, paths};
 use dkc_node::config;
 use dkc_node::directory_lock::{DirectoryLock, LockError};
 use dkc_platform::background::{BackgroundError, DetachHandle, own_program};
@@ -79,13 +79,13 @@ pub fn start(directory: &Path) -> Result<(), SuperviseError> {
 /// its own session.
 pub fn run(directory: &Path) -> Result<(), SuperviseError> {
     let detached = DetachHandle::begin()?;
-    let _lock = DirectoryLock::take(&directory.join(layout::PID_FILE))?;
+    let _lock = DirectoryLock::take(&directory.join(paths::PID_FILE))?;
     stop_orphaned_daemon(directory)?;
-    let gave_up = directory.join(layout::GAVE_UP);
+    let gave_up = directory.join(paths::GAVE_UP);
     if_exists(fs::remove_file(&gave_up)).map_err(step_error("cannot remove the old reason for giving up"))?;
-    if_exists(fs::remove_file(directory.join(layout::RESTARTS)))
+    if_exists(fs::remove_file(directory.join(paths::RESTARTS)))
         .map_err(step_error("cannot remove the old count of restarts"))?;
-    let log = Log::open(&directory.join(layout::LOG_FILE)).map_err(step_error("cannot open the log file"))?;
+    let log = Log::open(&directory.join(paths::LOG_FILE)).map_err(step_error("cannot open the log file"))?;
     let stop_requested = Arc::new(AtomicBool::new(false));
     let (wake, woken) = channel();
     watch_signals(stop_requested.clone(), wake.clone()).map_err(step_error("cannot watch for signals"))?;
@@ -123,7 +123,7 @@ fn watch_signals(stop_requested: Arc<AtomicBool>, wake: Sender<()>) -> io::Resul
 /// Stops a daemon that an earlier supervisor left behind. That daemon would not be restarted after a failure,
 /// and its log has no reader.
 fn stop_orphaned_daemon(directory: &Path) -> Result<(), SuperviseError> {
-    stop_lock_holder(&directory.join(layout::DAEMON_LOCK), Instant::now() + STOP_WAIT_MAX)
+    stop_lock_holder(&directory.join(paths::DAEMON_LOCK), Instant::now() + STOP_WAIT_MAX)
 }
 
 struct Supervisor<'a> {
@@ -175,7 +175,7 @@ impl Supervisor<'_> {
     /// must not end the supervisor.
     fn note_restart(&mut self, reason: &str) {
         self.restarts += 1;
-        let path = self.directory.join(layout::RESTARTS);
+        let path = self.directory.join(paths::RESTARTS);
         let text = format!("{} {reason}\n", self.restarts);
         let _ = durable_file::replace_public(&path, text.as_bytes());
     }
@@ -232,7 +232,7 @@ impl RestartBackoff {
 /// A slave is upgraded in place, while its supervisor keeps the old program. So a slave is started from the
 /// node's link, as under systemd.
 fn start_daemon(directory: &Path, is_slave: bool) -> Result<Child, SuperviseError> {
-    let link = directory.join(layout::PROGRAM_LINK);
+    let link = directory.join(paths::PROGRAM_LINK);
     let mut command = if is_slave && link.exists() { Command::new(link) } else { own_program()? };
     command.args(["run", "--dir"]).arg(directory).env_remove("DKC_DETACH");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -242,7 +242,7 @@ fn start_daemon(directory: &Path, is_slave: bool) -> Result<Child, SuperviseErro
 /// Stops the supervisor, or a daemon without one, and waits until no process holds the directory.
 pub fn stop(directory: &Path) -> Result<(), SuperviseError> {
     let until = Instant::now() + STOP_WAIT_MAX;
-    let locks = [layout::PID_FILE, layout::DAEMON_LOCK].map(|name| directory.join(name));
+    let locks = [paths::PID_FILE, paths::DAEMON_LOCK].map(|name| directory.join(name));
     // A process that was stopped with SIGSTOP would never act on SIGTERM.
     for pid in locks.iter().filter_map(|lock| DirectoryLock::holder(lock).ok().flatten()) {
         let _ = kill(Pid::from_raw(pid as i32), Signal::SIGCONT);

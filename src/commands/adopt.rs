@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, paths};
 use dkc_inventory::edit::{self, AdoptSlave};
 use dkc_inventory::model::{Inventory, NodeName, Slave, this_machine};
 use dkc_inventory::observed::{HostView, NodeView, ObservedState};
@@ -96,7 +96,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     let view = view_of(&observed, &place, &node)?;
     let config = config_of(view, &temporary, &node, node_uuid)?;
     let Role::Slave(role) = config.role else { return Err(refusal(format!("{node} is not a slave"))) };
-    let deployed = view.files.get(layout::CONFIG).cloned().unwrap_or_default();
+    let deployed = view.files.get(paths::CONFIG).cloned().unwrap_or_default();
     let request = AdoptSlave { cluster, id, host, node_uuid, pairs: role.pairs, deployed };
     session.edit(|inventory| edit::adopt_slave(inventory, &request))
 }
@@ -161,7 +161,7 @@ fn config_of(
     identity: NodeUuid,
 ) -> Result<NodeConfig, CommandError> {
     let text = view.config_text.as_deref().unwrap_or_default();
-    let config = NodeConfig::parse(text, layout::CONFIG).map_err(|error| refusal(error.to_string()))?;
+    let config = NodeConfig::parse(text, paths::CONFIG).map_err(|error| refusal(error.to_string()))?;
     let cluster = inventory.clusters.get(node.cluster()).map(|cluster| cluster.id);
     if Some(config.cluster_id) != cluster {
         return Err(refusal(format!("{node} belongs to another cluster ({})", config.cluster_id)));

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{MemberNo, Namespace, NodeId, NodeUuid};
 use dkc_cluster::config::{
-    NODE_CONFIG_VERSION, NodeConfig, Pair, Protocol, Role, ServerEntry, SlaveRole, layout,
+    NODE_CONFIG_VERSION, NodeConfig, Pair, Protocol, Role, ServerEntry, SlaveRole, paths,
 };
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_cluster::token::JoinToken;
@@ -178,7 +178,7 @@ fn file_error(action: &'static str, path: &Path, source: std::io::Error) -> Comm
 
 /// Returns the configuration from an earlier enrolment with this token, if there is one.
 fn earlier_enrolment_config(staged: &Path) -> Result<Option<NodeConfig>, CommandError> {
-    let path = staged.join(layout::CONFIG);
+    let path = staged.join(paths::CONFIG);
     let read = durable_file::if_exists(fs::read_to_string(&path));
     let Some(text) = read.map_err(|error| file_error("read", &path, error))? else { return Ok(None) };
     NodeConfig::parse(&text, &path.display().to_string()).map(Some).map_err(|error| join_error(error.into()))
@@ -194,7 +194,7 @@ async fn enrol(token: &JoinToken, wanted: &WantedPair, staged: &Path) -> Result<
     let file = slave.config;
     let text = file.to_yaml();
     let files =
-        [(STAGED_NODE, &slave.node_pem), (STAGED_ANCHORS, &slave.anchors_pem), (layout::CONFIG, &text)];
+        [(STAGED_NODE, &slave.node_pem), (STAGED_ANCHORS, &slave.anchors_pem), (paths::CONFIG, &text)];
     for (name, content) in files {
         let path = staged.join(name);
         durable_file::replace(&path, content.as_bytes(), PRIVATE_MODE)

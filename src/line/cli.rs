@@ -1,5 +1,5 @@
 //! Defines the grammar of `dkc`. [`CommandLine`] parses the program's arguments, and [`Line`] parses one line
-//! of the prompt or of a batch. Both contain a [`Command`].
+//! of the prompt or of a batch. Both contain a [`Verb`].
 //!
 //! The table in `verbs` lists the verbs. The arguments and the help text of each verb are in its own file
 //! under `commands/`. Completions, man pages and `help` are generated from those definitions.
@@ -14,7 +14,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
 pub(crate) use self::serve::{is_in_image, own_options_first};
-pub use self::verbs::Command;
+pub use self::verbs::Verb;
 use crate::commands::help;
 use crate::ui::Format;
 use crate::words::arguments::{GLOBAL_OPTIONS_HEADING, Mentions, Settings};
@@ -42,7 +42,7 @@ pub struct CommandLine {
     #[command(flatten)]
     pub settings: Settings,
     #[command(subcommand)]
-    pub command: Option<Command>,
+    pub command: Option<Verb>,
     #[arg(skip)]
     pub mentions: Mentions,
 }
@@ -54,7 +54,7 @@ pub struct Line {
     #[command(flatten)]
     pub settings: Settings,
     #[command(subcommand)]
-    pub command: Command,
+    pub command: Verb,
     #[arg(skip)]
     pub mentions: Mentions,
 }

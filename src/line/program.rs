@@ -6,7 +6,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 
-use super::cli::{self, Command, CommandLine};
+use super::cli::{self, CommandLine, Verb};
 use super::grammar::{self, Words};
 use super::{batch, environment, repl, runner, shell_completion};
 use crate::commands;
@@ -108,8 +108,8 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     // These need no inventory, and a container may have no place for one.
     let dry_run = program.settings.dry_run;
     match program.command {
-        Some(Command::Serve(args)) if !dry_run => return dkcd::container::serve(args),
-        Some(Command::Sidecar(args)) if !dry_run => {
+        Some(Verb::Serve(args)) if !dry_run => return dkcd::container::serve(args),
+        Some(Verb::Sidecar(args)) if !dry_run => {
             return dkcd::container::sidecar(args);
         }
         _ => {}
@@ -177,7 +177,7 @@ fn start(
     };
     let command = program.command.take();
     let mode = Mode::from_command_line(&program, command.as_ref())?;
-    if let (Mode::Single, Some(Command::Set(args))) = (&mode, &command) {
+    if let (Mode::Single, Some(Verb::Set(args))) = (&mode, &command) {
         commands::set::check_lasts(args)?;
     }
     let is_interactive = matches!(mode, Mode::Prompt | Mode::Single) && ui.is_terminal();
@@ -230,7 +230,7 @@ enum Mode {
 }
 
 impl Mode {
-    fn from_command_line(program: &CommandLine, command: Option<&Command>) -> Result<Mode, CommandError> {
+    fn from_command_line(program: &CommandLine, command: Option<&Verb>) -> Result<Mode, CommandError> {
         if let Some(commands) = &program.commands {
             return Ok(Mode::Batch(batch::Source::Text(commands.clone())));
         }

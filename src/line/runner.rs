@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::errors::{CommandError, Exit, changes, codes};
 use crate::execution::session::Session;
 use crate::interrupt::Interrupt;
-use crate::line::cli::Command;
+use crate::line::cli::Verb;
 use crate::line::grammar::{self, Context};
 use crate::ui::{Format, Ui};
 use crate::words::applications;
@@ -47,12 +47,12 @@ pub(crate) async fn run_words(session: &mut Session, words: Vec<String>) -> Opti
             Ok(line) => line,
             Err(error) => return Some(print_parser_result(&session.ui, error, session.defaults.output)),
         };
-        if matches!(line.command, Command::Quit(_)) {
+        if matches!(line.command, Verb::Quit(_)) {
             return None;
         }
         let kept = redact::line(full);
         // Commands on keys are typed too often for that.
-        if session.is_interactive && *full != words && !matches!(line.command, Command::Data(_)) {
+        if session.is_interactive && *full != words && !matches!(line.command, Verb::Data(_)) {
             session.ui.say(&format!("= {kept}"));
         }
         session.settings = session.defaults.overlaid(&line.settings);
@@ -82,15 +82,11 @@ pub(crate) fn first_invalid<'w>(
 }
 
 /// Runs one command, prints its error and records it in the audit log. `line` must already be redacted.
-pub(crate) async fn run_command(session: &mut Session, command: (Command, Mentions), line: String) -> Exit {
+pub(crate) async fn run_command(session: &mut Session, command: (Verb, Mentions), line: String) -> Exit {
     changes::track_changes(run_and_report(session, command, line)).await
 }
 
-async fn run_and_report(
-    session: &mut Session,
-    (command, mentions): (Command, Mentions),
-    line: String,
-) -> Exit {
+async fn run_and_report(session: &mut Session, (command, mentions): (Verb, Mentions), line: String) -> Exit {
     session.interrupt.reset();
     session.line = line.clone();
     session.ui.allow_questions();
@@ -174,11 +170,7 @@ fn no_dry_run(session: &Session) -> CommandError {
 
 /// Runs the command until it finishes or Ctrl-C ends it. A read-only command ends at the first press. Any
 /// other command ends shortly after the second.
-async fn run_interruptible(
-    session: &mut Session,
-    kind: Effect,
-    command: Command,
-) -> Result<(), CommandError> {
+async fn run_interruptible(session: &mut Session, kind: Effect, command: Verb) -> Result<(), CommandError> {
     // A nested command handles Ctrl-C itself.
     if kind == Effect::Nested {
         return command.run(session).await;

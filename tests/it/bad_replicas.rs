@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use dkc_cluster::config::layout::STATE_DIR;
+use dkc_cluster::config::paths::STATE_DIR;
 use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
 use dkc_cluster::ring::slot_of;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
-use dkc_cluster::config::layout::{TLS_CERT, TLS_CERT_SHOWN};
+use dkc_cluster::config::paths::{TLS_CERT, TLS_CERT_SHOWN};
 use dkc_inventory::troubles::{Kind, Problem};
 use nix::sys::signal::Signal;
 use serde_json::Value;

@@ -3,7 +3,7 @@
 //! *Invariant:* `diff config`, `apply config` and `deploy` all use this module, so the differences that dkc
 //! shows are the differences that it acts on.
 
-use dkc_cluster::config::{ConfigChange, NodeConfig, Parameter, layout};
+use dkc_cluster::config::{ConfigChange, NodeConfig, Parameter, paths};
 use serde::Serialize;
 
 use crate::deployment::divergence::foreign_author;
@@ -34,7 +34,7 @@ impl ConfigAction {
         let Some(wanted) = render::installed_config(inventory, node, view) else {
             return ConfigAction::NotInstalled;
         };
-        if view.identity.is_none() || !view.files.contains_key(layout::CONFIG) {
+        if view.identity.is_none() || !view.files.contains_key(paths::CONFIG) {
             return ConfigAction::NotInstalled;
         }
         let is_written = render::is_written(&wanted, view);
@@ -60,7 +60,7 @@ impl ConfigAction {
 /// release cannot parse. In the last two cases only a restart is certain to apply a change.
 pub fn in_use(view: &NodeView) -> Option<NodeConfig> {
     let text = view.status.as_ref().filter(|_| view.is_running())?.config_in_use.as_deref()?;
-    NodeConfig::parse(text, layout::CONFIG).ok()
+    NodeConfig::parse(text, paths::CONFIG).ok()
 }
 
 /// Returns the parameters that a running node must change, divided into those that its program can reload and
@@ -153,7 +153,7 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
                 }
                 None => {
                     let editor = foreign_author(inventory, node, &view).map_or("hand", |author| &author.who);
-                    file_row(format!("{} was changed by {editor}", layout::CONFIG), "writing it", false)
+                    file_row(format!("{} was changed by {editor}", paths::CONFIG), "writing it", false)
                 }
             }
         }

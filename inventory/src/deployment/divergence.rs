@@ -16,7 +16,7 @@ mod merge;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::PARAMETERS;
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, paths};
 use dkc_cluster::ring::Node;
 
 use crate::deployment::pair_changes::pair_changes;
@@ -60,7 +60,7 @@ impl<'a> ForeignSettings<'a> {
         let wanted = render::as_read(&render::installed_config(inventory, node, view)?, view);
         let is_same_node = written.node_uuid == wanted.node_uuid;
         let base =
-            view.base_config_text.as_deref().and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok());
+            view.base_config_text.as_deref().and_then(|text| NodeConfig::parse(text, paths::CONFIG).ok());
         let written =
             base.and_then(|base| merge::with_own_changes(&base, &written, &wanted)).unwrap_or(written);
         let settings = ForeignSettings { node: node.clone(), author, written, wanted };
@@ -202,7 +202,7 @@ fn foreign_zone<'a>(inventory: &Inventory, node: &NodeName, view: &'a NodeView) 
     let Role::Server(role) = written.role else { return None };
     let host = inventory.host_of(node)?;
     // The other operator has not changed a zone that this inventory had deployed before.
-    let base = view.base_config_text.as_deref().and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok());
+    let base = view.base_config_text.as_deref().and_then(|text| NodeConfig::parse(text, paths::CONFIG).ok());
     let is_unchanged = base.is_some_and(|base| matches!(base.role, Role::Server(it) if it.zone == role.zone));
     let is_same_node = inventory.uuid_of(node) == Some(written.node_uuid);
     let differs = is_same_node && !is_unchanged && inventory.hosts.get(&host)?.zone != role.zone;

@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use dkc_base::ids::NodeUuid;
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::{
-    NODE_CONFIG_VERSION, NodeConfig, Pair, ReadPolicy, Role, ServerRole, SlaveRole, Vocabulary, layout,
+    NODE_CONFIG_VERSION, NodeConfig, Pair, ReadPolicy, Role, ServerRole, SlaveRole, Vocabulary, paths,
 };
 use sha2::{Digest, Sha256};
 
 use crate::facts::observed::{NodeView, ServiceManager};
 use crate::wanted::model::{CONTACTS_MAX, Cluster, Inventory, NodeName, Server};
-use crate::words::document::Document;
+use crate::wording::document::Document;
 
 /// Longest path of a Unix socket (`sun_path` without its terminator).
 pub const SOCKET_PATH_MAX_BYTES: usize = 107;
@@ -79,7 +79,7 @@ pub(crate) fn installed_config(
 ) -> Option<NodeConfig> {
     let mut file = node_config(inventory, node)?;
     let present = view.config_text.as_deref().filter(|_| view.vocabulary() < Vocabulary::NEWEST);
-    if let Some(present) = present.and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok()) {
+    if let Some(present) = present.and_then(|text| NodeConfig::parse(text, paths::CONFIG).ok()) {
         // The default of 0.5.0 is a lease.
         let chosen = inventory.overrides_of(inventory.clusters.get(node.cluster())?);
         if present.parameters.read == ReadPolicy::Lease && !chosen.contains_key("read") {
@@ -136,10 +136,10 @@ pub fn config_text_for(
     if vocabulary == Vocabulary::NEWEST {
         return Ok(config_text(file));
     }
-    let present = present.and_then(|text| Some((text, NodeConfig::parse(text, layout::CONFIG).ok()?)));
+    let present = present.and_then(|text| Some((text, NodeConfig::parse(text, paths::CONFIG).ok()?)));
     let text = with_head(file.in_words_of(vocabulary)?);
     // Keep the existing file if it differs only in form, such as another release's header comment.
-    let is_same = |present: &NodeConfig| NodeConfig::parse(&text, layout::CONFIG).as_ref() == Ok(present);
+    let is_same = |present: &NodeConfig| NodeConfig::parse(&text, paths::CONFIG).as_ref() == Ok(present);
     Ok(match present {
         Some((kept, present)) if vocabulary.reads(kept) && is_same(&present) => kept.to_owned(),
         _ => text,
@@ -149,14 +149,14 @@ pub fn config_text_for(
 /// Returns `file` as the node's installed program would read it from the deployed file.
 pub(crate) fn as_read(file: &NodeConfig, view: &NodeView) -> NodeConfig {
     let text = config_text_for(file, view.vocabulary(), view.config_text.as_deref());
-    text.ok().and_then(|text| NodeConfig::parse(&text, layout::CONFIG).ok()).unwrap_or_else(|| file.clone())
+    text.ok().and_then(|text| NodeConfig::parse(&text, paths::CONFIG).ok()).unwrap_or_else(|| file.clone())
 }
 
 /// Returns whether the node's `node.yaml` equals the file that a deploy would write for its installed
 /// program.
 pub(crate) fn is_written(file: &NodeConfig, view: &NodeView) -> bool {
     // A roll call reports no files. Rendering the file of each of a thousand servers would take seconds.
-    let Some(present) = view.files.get(layout::CONFIG) else { return false };
+    let Some(present) = view.files.get(paths::CONFIG) else { return false };
     let wanted = config_text_for(file, view.vocabulary(), view.config_text.as_deref());
     wanted.is_ok_and(|wanted| *present == digest(&wanted))
 }
@@ -231,7 +231,7 @@ pub fn unit_text(
     } else {
         UNPRIVILEGED_OPTIONS.to_owned()
     };
-    let (program, dir) = (unit_word(&format!("{dir}/{}", layout::PROGRAM_LINK)), unit_word(dir));
+    let (program, dir) = (unit_word(&format!("{dir}/{}", paths::PROGRAM_LINK)), unit_word(dir));
     // systemd refuses a program whose path has a quote or a backslash, but accepts it as an argument.
     let start = if (has_selinux && manager == ServiceManager::SystemdSystem) || program.starts_with('"') {
         START_WITH_SELINUX

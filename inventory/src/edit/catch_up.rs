@@ -4,7 +4,7 @@
 
 use dkc_base::ids::{ClusterName, NodeAddress, NodeUuid};
 use dkc_cluster::config::PARAMETERS;
-use dkc_cluster::config::{Parameter, Setting, layout};
+use dkc_cluster::config::{Parameter, Setting, paths};
 use dkc_cluster::control::MetaView;
 
 use super::record::set_deployed;
@@ -124,7 +124,7 @@ fn record_files(inventory: &mut Inventory, observed: &ObservedState, name: &Clus
             .is_some_and(|item| render::is_written(&item, view));
         let is_adopted = foreign_author(inventory, &node, view).is_some();
         if is_adopted || (is_installed && is_written) {
-            set_deployed(inventory, &node, view.files.get(layout::CONFIG).cloned());
+            set_deployed(inventory, &node, view.files.get(paths::CONFIG).cloned());
         }
     }
 }

@@ -3,9 +3,9 @@
 use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, SlaveId};
 
 use crate::wanted::names::unknown_name_advice;
-use crate::words::error_ids;
-use crate::words::problem::{Problem, ProblemKind};
-use crate::words::remedy::{Advice, Remedy};
+use crate::wording::error_ids;
+use crate::wording::problem::{Problem, ProblemKind};
+use crate::wording::remedy::{Advice, Remedy};
 
 fn unknown_pair(id: SlaveId, listen: Option<&str>, known: &[String]) -> String {
     match listen {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
 use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::config::PARAMETERS;
-use dkc_cluster::config::{NodeConfig, Role, ServerEntry, ServerRole, layout};
+use dkc_cluster::config::{NodeConfig, Role, ServerEntry, ServerRole, paths};
 use dkc_cluster::control::{MetaView, RoleStatus};
 
 use super::catch_up::{catch_up, joining_addresses};
@@ -39,7 +39,7 @@ struct FetchedNode<'a> {
 
 impl FetchedNode<'_> {
     fn digest(&self) -> Option<String> {
-        self.view.files.get(layout::CONFIG).cloned()
+        self.view.files.get(paths::CONFIG).cloned()
     }
 
     fn server(&self) -> Option<&ServerRole> {
@@ -115,7 +115,7 @@ fn read_node_config(name: &NodeName, view: &NodeView) -> Result<NodeConfig, Stri
         return Err("the login user cannot read its directory".into());
     }
     let text = view.config_text.as_deref().ok_or("it has no node.yaml")?;
-    let config = NodeConfig::parse(text, layout::CONFIG).map_err(|error| error.to_string())?;
+    let config = NodeConfig::parse(text, paths::CONFIG).map_err(|error| error.to_string())?;
     let own = match &config.role {
         Role::Server(server) => NodeName::Server(config.cluster.clone(), server.number),
         Role::Slave(slave) => NodeName::Slave(config.cluster.clone(), slave.id),

@@ -7,7 +7,7 @@ use dkc_base::ids::HostAddress;
 
 use crate::facts::observed::{HostFacts, NodeView, ObservedState};
 use crate::wanted::model::{Inventory, NodeName, Server, node_dir};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// A node that still answers, although dkc does not find its data.
 pub(crate) struct HiddenNode<'a> {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{HostAddress, Namespace, NodeUuid};
-use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
+use dkc_cluster::config::{NodeConfig, Vocabulary, paths};
 use dkc_cluster::control::{MetaView, NodeStatus, RunningProgram, ServerStatus, TokensView};
 use dkc_cluster::versions::ProgramVersions;
 use serde::{Deserialize, Serialize};
@@ -491,7 +491,7 @@ impl NodeView {
 
     /// Returns the configuration in the node's directory, unless it is missing or invalid.
     pub(crate) fn written_config(&self) -> Option<NodeConfig> {
-        NodeConfig::parse(self.config_text.as_deref()?, layout::CONFIG).ok()
+        NodeConfig::parse(self.config_text.as_deref()?, paths::CONFIG).ok()
     }
 
     /// Returns the status that the node reported, if it is a server and answered.
@@ -520,7 +520,7 @@ impl NodeView {
     pub fn is_torn_directory_of(&self, uuid: NodeUuid) -> bool {
         let names_other_uuid =
             |text: &String| !text.trim_matches(['\0', '\n']).is_empty() && !text.contains(&uuid.to_string());
-        self.torn.contains(layout::NODE_MARKER)
+        self.torn.contains(paths::NODE_MARKER)
             && self.identity.is_none_or(|identity| identity == uuid)
             && !self.config_text.as_ref().is_some_and(names_other_uuid)
     }

@@ -19,7 +19,7 @@ use crate::facts::liveness::ClusterLiveness;
 use crate::facts::observed::ObservedState;
 use crate::facts::tolerance::{Quorums, spare_voters};
 use crate::wanted::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
-use crate::words::duration::duration;
+use crate::wording::duration::duration;
 
 /// The most progress that a new replica shows before it has caught up.
 const UNFINISHED_MAX_PERCENT: u64 = 99;

@@ -20,9 +20,9 @@ use crate::edit::{
 };
 use crate::files::{comments, yaml_limits};
 use crate::wanted::model::{Cluster, INVENTORY_VERSION, Inventory};
-use crate::words::document::Document;
-use crate::words::error_ids;
-use crate::words::problem::{Problem, ProblemKind};
+use crate::wording::document::Document;
+use crate::wording::error_ids;
+use crate::wording::problem::{Problem, ProblemKind};
 
 /// Why a file is not a valid inventory. Lines and columns count from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -9,15 +9,15 @@ use std::net::SocketAddr;
 use dkc_base::ids::{ClusterName, HostAddress, NodeUuid};
 use dkc_base::ordering::Gather;
 use dkc_cluster::certificate::{ISSUER_RENEW_DAYS, SERVER_NAME};
-use dkc_cluster::config::{Pair, layout};
+use dkc_cluster::config::{Pair, paths};
 
 use super::grants::{namespaces, pairs};
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{HostAction, Refusal};
 use crate::facts::observed::{CertificateView, NodeView, ObservedState};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
-use crate::words::remedy::Remedy;
+use crate::wording::error_ids;
+use crate::wording::remedy::Remedy;
 
 /// A deploy reissues a certificate that expires in fewer than this many days. Certificates are valid for at
 /// most 90 days, so two missed deploys do no harm.
@@ -63,7 +63,7 @@ impl<'a> Authorities<'a> {
     pub(crate) fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
         let view = place.view();
         let expires_soon = view.certificate_days.is_none_or(|days| days < CERTIFICATE_RENEW_DAYS);
-        let present = view.files.get(layout::TLS_CA);
+        let present = view.files.get(paths::TLS_CA);
         let view_of = self.views.get(place.node.cluster());
         let fits = match view_of {
             Some(authority) => present == Some(&authority.anchors),
@@ -82,7 +82,7 @@ impl<'a> Authorities<'a> {
                 view.certificate.as_ref().is_none_or(differs)
             }
         });
-        expires_soon || !fits || is_incomplete || view.torn.contains(layout::TLS_CERT)
+        expires_soon || !fits || is_incomplete || view.torn.contains(paths::TLS_CERT)
     }
 
     /// Returns a refusal for each bootstrapped cluster that needs a certificate but has lost its authority.
@@ -126,7 +126,7 @@ pub(super) fn replaced_authorities(
         let is_signed_by_another = |view: &NodeView| {
             let signer = view.certificate.as_ref().map_or("", |certificate| &certificate.authority);
             let trusts_others =
-                view.files.get(layout::TLS_CA).is_some_and(|anchors| *anchors != authority.anchors);
+                view.files.get(paths::TLS_CA).is_some_and(|anchors| *anchors != authority.anchors);
             trusts_others && !signer.is_empty() && signer != authority.key_id
         };
         let verdicts: Vec<bool> = running.map(is_signed_by_another).collect();

@@ -11,7 +11,7 @@ use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal, Targe
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::{RingFacts, amount};
 use crate::wanted::model::Inventory;
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The arguments of `backup create`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::meta::{MemberChange, MembershipOperation, OperationId, Split};
 use dkc_cluster::ring;
 use dkc_cluster::ring::{ActionProgress, PlaceNode, members_after, tablets_wanted};
@@ -35,7 +35,7 @@ use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::{RebalanceEstimate, RingFacts, amount};
 use crate::wanted::generation::Generation;
 use crate::wanted::model::{Inventory, NodeName, Server};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The id and holder with which a plan acquires the ring's lock for membership operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -332,7 +332,7 @@ impl<'a> Membership<'a> {
         for place in nodes_with_facts(&after, self.observed, &slaves, &mut Vec::new()) {
             let (view, dir) = (place.view(), place.dir());
             let Some(config) = render::installed_config(&after, &place.node, &view) else { continue };
-            if !view.files.contains_key(layout::CONFIG) {
+            if !view.files.contains_key(paths::CONFIG) {
                 continue;
             }
             if let Some(write) = config_step(&dir, &config, &view, view.vocabulary()) {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::{Vocabulary, layout};
+use dkc_cluster::config::{Vocabulary, paths};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate};
 use super::deploy::{
@@ -132,7 +132,7 @@ fn node_steps(
         return;
     };
     let mut actions = Vec::new();
-    if view.torn.contains(layout::NODE_MARKER) {
+    if view.torn.contains(paths::NODE_MARKER) {
         actions.push(HostAction::MakeNode { dir: dir.clone(), uuid, owner: runs_as(inventory, place) });
     }
     // No certificate can be issued without the authority. `check` reports that.

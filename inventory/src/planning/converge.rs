@@ -23,7 +23,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 
 use super::apply::{ApplyRequest, apply_to};
 use super::authority::AuthorityView;
@@ -292,7 +292,7 @@ impl<'a> Stages<'a> {
                 && let Some(HostView::Facts(facts)) = self.observed.to_mut().hosts.get_mut(&step.host)
             {
                 let view = facts.nodes.entry(node.clone()).or_default();
-                view.files.insert(layout::CONFIG.into(), render::digest(text));
+                view.files.insert(paths::CONFIG.into(), render::digest(text));
                 (view.config_text, view.other_author) = (Some(text.clone()), None);
             }
         }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::ordering::Gather;
 use dkc_base::text::join;
-use dkc_cluster::config::{ConfigChange, FormatHold, NodeConfig, PARAMETERS, ReadPolicy, Vocabulary, layout};
+use dkc_cluster::config::{ConfigChange, FormatHold, NodeConfig, PARAMETERS, ReadPolicy, Vocabulary, paths};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
@@ -31,7 +31,7 @@ use crate::facts::observed::Obstacle;
 use crate::facts::observed::{HostFacts, NodeView, ObservedState, ServiceManager, UNIT_FILE};
 use crate::facts::system_user;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The largest allowed offset of a host's clock, in milliseconds. A larger offset would make new certificates
 /// invalid and expiry times wrong.
@@ -315,9 +315,9 @@ pub(super) fn config_step(
     vocabulary: Vocabulary,
 ) -> Option<HostAction> {
     let text = render::config_text_for(config, vocabulary, view.config_text.as_deref()).ok()?;
-    let present = view.files.get(layout::CONFIG);
+    let present = view.files.get(paths::CONFIG);
     (present != Some(&render::digest(&text))).then(|| HostAction::WriteFile {
-        path: format!("{dir}/{}", layout::CONFIG),
+        path: format!("{dir}/{}", paths::CONFIG),
         diff: unified(view.config_text.as_deref(), &text),
         mode: CONFIG_MODE,
         replaces: present.cloned(),

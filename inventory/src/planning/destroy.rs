@@ -17,7 +17,7 @@ use crate::edit::forget_deployed;
 use crate::facts::enrolled;
 use crate::facts::observed::{HostFacts, ObservedState};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The cluster or slave that `destroy` removes.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use similar::ChangeTag;
 use similar::algorithms::{Capture, Compact, Replace, myers};
 
 use crate::edit::counted;
-use crate::words::secrets::mask_line;
+use crate::wording::secrets::mask_line;
 
 /// The number of unchanged lines shown before and after a change.
 const CONTEXT_LINES: usize = 2;

@@ -1,14 +1,14 @@
 //! Defines the refusals about hosts that `check` and several planners share.
 
 use dkc_base::ids::HostAddress;
-use dkc_cluster::config::layout::CONTROL_SOCKET;
+use dkc_cluster::config::paths::CONTROL_SOCKET;
 
 use super::Refusal;
 use crate::deployment::render::SOCKET_PATH_MAX_BYTES;
 use crate::facts::observed::HostFacts;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
-use crate::words::remedy::Remedy;
+use crate::wording::error_ids;
+use crate::wording::remedy::Remedy;
 
 impl Refusal {
     pub(crate) fn clock(host: &HostAddress, offset_ms: i64) -> Refusal {

@@ -23,7 +23,7 @@ use super::{ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Re
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The most servers with a brief status through which a step may record the maintenance.
 const ENDPOINTS_BRIEF_MAX: usize = 4;

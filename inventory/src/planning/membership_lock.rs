@@ -9,7 +9,7 @@ use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 use crate::facts::lock_purpose::LockPurpose;
 pub use crate::facts::lock_purpose::MembershipChange;
 use crate::facts::ring_facts::RingFacts;
-use crate::words::remedy::{Advice, Remedy};
+use crate::wording::remedy::{Advice, Remedy};
 
 impl MembershipChange {
     /// Returns the command that makes this change. Running it continues an interrupted operation.

@@ -9,8 +9,8 @@ use crate::facts::hidden::{BlankDirectory, HiddenNode};
 use crate::facts::observed::{NodeView, ObservedState};
 use crate::facts::system_user::has_unknown_owner;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
-use crate::words::remedy::{Advice, Remedy};
+use crate::wording::error_ids;
+use crate::wording::remedy::{Advice, Remedy};
 
 /// Refuses a directory that is unreadable, was not created by dkc, or belongs to another node.
 pub(crate) fn ownership_refusal(

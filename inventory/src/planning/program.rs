@@ -4,7 +4,7 @@ use dkc_base::ids::HostAddress;
 
 use super::{HostAction, Refusal};
 use crate::facts::observed::{HostFacts, Obstacle};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// A build of dkc, together with the builds of the same release for other architectures.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -34,8 +34,8 @@ use crate::facts::hidden::BlankDirectory;
 use crate::facts::observed::ObservedState;
 use crate::wanted::generation::Generation;
 use crate::wanted::model::{Cluster, Inventory, NodeName, node_dir};
-use crate::words::error_ids;
-use crate::words::plural::plural;
+use crate::wording::error_ids;
+use crate::wording::plural::plural;
 
 /// The line that marks a recovery without losses. Manifests store it, so it must not change.
 pub const NOTHING_LOST: &str = "no acknowledged write is lost: every majority included one of these servers";

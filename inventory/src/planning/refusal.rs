@@ -8,9 +8,9 @@ use dkc_base::text::join;
 
 use super::Operation;
 use crate::facts::observed::Silence;
-use crate::words::error_ids;
-use crate::words::problem::{Problem, ProblemKind};
-use crate::words::remedy::Advice;
+use crate::wording::error_ids;
+use crate::wording::problem::{Problem, ProblemKind};
+use crate::wording::remedy::Advice;
 
 /// One reason not to make or carry out a plan. A refusal means that nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

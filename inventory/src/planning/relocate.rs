@@ -15,7 +15,7 @@ use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
 use crate::deployment::render;
 use crate::facts::observed::{HostFacts, ObservedState};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// Plans the move. `target` has the facts of the host as they are with the new directory.
 pub fn relocate(

@@ -5,7 +5,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 
 use super::{PlanRefusals, Refusal};
 use crate::wanted::model::Inventory;
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// Refuses a replacement at the address of the member that it replaces. A removed member can never rejoin.
 pub fn check_replacement(

@@ -24,7 +24,7 @@ use crate::facts::lock_purpose::LockPurpose;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::{RingFacts, amount};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The failures that the meta group survives with three voters, which is the least that it has.
 const META_FAULT_TOLERANCE: u32 = 1;

@@ -18,8 +18,8 @@ use crate::facts::hidden::BlankDirectory;
 use crate::facts::observed::{NodeView, ObservedState};
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Inventory, NodeName, Server};
-use crate::words::error_ids;
-use crate::words::remedy::Remedy;
+use crate::wording::error_ids;
+use crate::wording::remedy::Remedy;
 
 /// The number of ports after the damaged server's port that are searched for a free one.
 const PORTS_TRIED: u16 = 200;

@@ -20,8 +20,8 @@ use crate::edit::counted;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::Inventory;
-use crate::words::error_ids;
-use crate::words::remedy::Remedy;
+use crate::wording::error_ids;
+use crate::wording::remedy::Remedy;
 
 const NOT_ATOMIC_IMPACT: &str = "applications see the keys change one by one";
 

@@ -25,7 +25,7 @@ use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::generation::Generation;
 use crate::wanted::model::Inventory;
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// A subcommand of `ring`. All except `split` are named after CHMPX commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

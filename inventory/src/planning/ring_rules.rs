@@ -6,7 +6,7 @@ use super::Refusal;
 use crate::facts::observed::{HostView, ObservedState};
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// Returns the facts of a cluster's ring, or refuses because no server reported it. The message names the
 /// first unreachable host, since the servers may well be running.

@@ -8,8 +8,8 @@ use dkc_base::ordering::Gather;
 use super::{PlanRefusals, Refusal};
 use crate::wanted::model::{Inventory, NodeName};
 use crate::wanted::names::unknown_name_advice;
-use crate::words::error_ids;
-use crate::words::problem::ProblemKind;
+use crate::wording::error_ids;
+use crate::wording::problem::ProblemKind;
 
 /// The targets of a deploy: the union of the three lists. If all are empty, every node is selected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

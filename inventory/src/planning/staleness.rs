@@ -19,9 +19,9 @@ use crate::deployment::render;
 use crate::facts::observed::ObservedState;
 use crate::wanted::generation::Generation;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
-use crate::words::problem::ProblemKind;
-use crate::words::remedy::Remedy;
+use crate::wording::error_ids;
+use crate::wording::problem::ProblemKind;
+use crate::wording::remedy::Remedy;
 
 /// A digest of an inventory's content. It excludes host keys, because pinning a key does not affect a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

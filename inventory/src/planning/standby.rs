@@ -27,7 +27,7 @@ use crate::facts::enrolled;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::{RingFacts, amount};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The arguments of `standby create`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -339,7 +339,7 @@ fn forced_impact(cluster: &ClusterName, status: &StandbyStatus) -> Vec<String> {
     }
     lines.push(match status.moment_ms.zip(status.lag_ms) {
         Some((moment_ms, lag_ms)) => {
-            let moment = crate::words::calendar::to_the_second(moment_ms);
+            let moment = crate::wording::calendar::to_the_second(moment_ms);
             format!("writes that {partner} accepted after {moment}, {} s ago, will be missing", lag_ms / 1000)
         }
         None => format!("writes that {partner} accepted since {cluster} was fenced will be missing"),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, NodeUuid, RingVersion};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::meta::RevokedSlave;
 
 use super::cluster_state::{is_bootstrapped, members_up, tolerated_failures};
@@ -23,7 +23,7 @@ use crate::edit::record_founded;
 use crate::facts::observed::{NodeView, ObservedState};
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The arguments of `start`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -198,10 +198,7 @@ pub(super) fn start_refusals(
 }
 
 fn is_installed(view: &NodeView) -> bool {
-    view.exists
-        && view.identity.is_some()
-        && view.program.is_some()
-        && view.files.contains_key(layout::CONFIG)
+    view.exists && view.identity.is_some() && view.program.is_some() && view.files.contains_key(paths::CONFIG)
 }
 
 fn config_differs(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress};
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 use serde::Serialize;
 
 use super::authority::{Authorities, AuthorityView};
@@ -178,16 +178,16 @@ impl DriftChecker<'_> {
         if let Some(author) = foreign_author(self.inventory, &place.node, view) {
             let diff = format!("{} wrote this file at {}\n{diff}", author.who, author.time);
             let advice = fetch_command(place.node.cluster());
-            return Some(file_drift(place, layout::CONFIG, DriftCause::Differs, diff, advice));
+            return Some(file_drift(place, paths::CONFIG, DriftCause::Differs, diff, advice));
         }
-        let cause = match (view.files.get(layout::CONFIG), self.inventory.deployed_of(&place.node)) {
+        let cause = match (view.files.get(paths::CONFIG), self.inventory.deployed_of(&place.node)) {
             (None, _) => DriftCause::Missing,
             (Some(_), Some(DEPLOYED_UNSEEN)) => DriftCause::Differs,
             (Some(present), Some(deployed)) if present == deployed => DriftCause::InventoryIsNewer,
             (Some(_), Some(_)) => DriftCause::ChangedByHand,
             (Some(_), None) => DriftCause::Differs,
         };
-        Some(file_drift(place, layout::CONFIG, cause, diff, advice.to_owned()))
+        Some(file_drift(place, paths::CONFIG, cause, diff, advice.to_owned()))
     }
 
     /// Reports a certificate only if a deploy would replace it. Nodes renew their own certificates, so a
@@ -197,12 +197,12 @@ impl DriftChecker<'_> {
             return None;
         }
         let wanted = self.request.authorities.get(place.node.cluster()).map(|authority| &authority.anchors);
-        let (file, cause, text) = match (view.files.get(layout::TLS_CA), wanted) {
-            (None, _) => (layout::TLS_CA, DriftCause::Missing, "the trust anchors are missing".into()),
+        let (file, cause, text) = match (view.files.get(paths::TLS_CA), wanted) {
+            (None, _) => (paths::TLS_CA, DriftCause::Missing, "the trust anchors are missing".into()),
             (Some(present), Some(wanted)) if present != wanted => {
-                (layout::TLS_CA, DriftCause::Differs, format!("-sha256 {present}\n+sha256 {wanted}"))
+                (paths::TLS_CA, DriftCause::Differs, format!("-sha256 {present}\n+sha256 {wanted}"))
             }
-            _ => (layout::TLS_CERT, DriftCause::Differs, describe_certificate(view)),
+            _ => (paths::TLS_CERT, DriftCause::Differs, describe_certificate(view)),
         };
         let upgrade = format!("upgrade -n {}", place.node.cluster());
         let advice = if view.is_supported() { advice.to_owned() } else { upgrade };
@@ -219,7 +219,7 @@ impl DriftChecker<'_> {
             }
             None => (DriftCause::Missing, format!("+program {wanted}\n"), advice.to_owned()),
         };
-        Some(file_drift(place, layout::PROGRAM_LINK, cause, diff, advice))
+        Some(file_drift(place, paths::PROGRAM_LINK, cause, diff, advice))
     }
 
     fn unit(

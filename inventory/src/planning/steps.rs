@@ -7,8 +7,8 @@ use dkc_base::ordering::Order;
 use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
 use crate::facts::observed::{HostFacts, HostView, NodeView, ObservedState};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
-use crate::words::problem::ProblemKind;
+use crate::wording::error_ids;
+use crate::wording::problem::ProblemKind;
 
 /// The phases of a plan, in execution order. A phase starts when the previous one is complete on all hosts. A
 /// plan contains only the phases that have steps.

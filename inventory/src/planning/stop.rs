@@ -12,7 +12,7 @@ use super::steps::{ObservedNode, Phase, Steps, facts, nodes_with_facts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::facts::observed::ObservedState;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The arguments of `stop`.
 #[derive(Debug, Clone, PartialEq, Eq)]

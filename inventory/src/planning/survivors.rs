@@ -19,8 +19,8 @@ use crate::edit::counted;
 use crate::facts::observed::{NodeView, ObservedState};
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Cluster, Inventory, NodeName, Server, node_dir};
-use crate::words::error_ids;
-use crate::words::remedy::Remedy;
+use crate::wording::error_ids;
+use crate::wording::remedy::Remedy;
 
 /// The remaining servers of a cluster that has lost its majority.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
 use super::membership_lock::{HolderState, describe_abandoned, resume_or_abort_advice};
 use super::{ClusterAction, Lock, Refusal};
 use crate::facts::ring_facts::RingFacts;
-use crate::words::error_ids;
-use crate::words::problem::ProblemKind;
-use crate::words::remedy::Remedy;
+use crate::wording::error_ids;
+use crate::wording::problem::ProblemKind;
+use crate::wording::remedy::Remedy;
 
 /// Returns the refusal for a command that conflicts with the running operation.
 pub(super) fn refusal(

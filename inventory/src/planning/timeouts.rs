@@ -8,7 +8,7 @@ use super::steps::ObservedNode;
 use crate::deployment::config_drift::in_use;
 use crate::deployment::render;
 use crate::wanted::model::Inventory;
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// Refuses timeouts that would break lease reads during a rolling restart, while some servers use the old
 /// values and others the new ones.

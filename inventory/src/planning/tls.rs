@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
 use dkc_cluster::certificate::LEAF_DAYS;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::feed::{ClusterRole, is_link};
 use dkc_cluster::meta::TokenView;
 
@@ -31,7 +31,7 @@ use crate::facts::enrolled::tokens;
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The arguments of `tls rotate`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -266,16 +266,16 @@ impl RotationBuilder<'_> {
     fn replace_lost_authority(&mut self, name: &ClusterName) -> Result<(), Refusal> {
         let servers = self.nodes.iter().filter(|place| place.node.is_server());
         let found =
-            Vec::from_iter(servers.filter_map(|it| Some((it, it.view().files.remove(layout::TLS_CA)?))));
+            Vec::from_iter(servers.filter_map(|it| Some((it, it.view().files.remove(paths::TLS_CA)?))));
         let holders = |digest: &String| found.iter().filter(|(_, other)| other == digest).count();
         let usual = found.iter().rev().max_by_key(|(_, digest)| holders(digest));
         let (place, anchors) = usual.ok_or_else(|| {
-            let message = format!("no server of {name} has the authority's certificate, {}", layout::TLS_CA);
+            let message = format!("no server of {name} has the authority's certificate, {}", paths::TLS_CA);
             Refusal::new(error_ids::AUTHORITY_LOST, message)
                 .because("the nodes must trust the old authority until all have new certificates")
                 .advise([format!(
                     "copy {} from a slave into a server's directory, or: authority import --from FILE",
-                    layout::TLS_CA
+                    paths::TLS_CA
                 )])
         })?;
         let action = HostAction::ReplaceAuthority { dir: place.dir(), anchors: anchors.clone() };

@@ -16,7 +16,7 @@ use crate::edit::counted;
 use crate::facts::enrolled::tokens;
 use crate::facts::observed::ObservedState;
 use crate::wanted::model::Inventory;
-use crate::words::plural::plural;
+use crate::wording::plural::plural;
 
 /// The arguments of `token issue`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::{Plan, PlanRefusals, Refusal};
 use crate::edit::{EditOutcome, ModifyCluster, modify_cluster};
 use crate::facts::observed::ObservedState;
 use crate::wanted::model::{Inventory, NodeName, Overrides};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// When an upgrade holds the disk formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

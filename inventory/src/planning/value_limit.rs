@@ -4,12 +4,12 @@
 
 use dkc_base::ids::ClusterName;
 use dkc_base::units::Unit;
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 
 use super::Refusal;
 use crate::facts::observed::ObservedState;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// Refuses a lower limit.
 pub(super) fn value_limit_refusal(
@@ -34,7 +34,7 @@ fn limit_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) ->
     let view = observed.node(node)?;
     // A file that was edited by hand says nothing about the stored values.
     let text = view.status.as_ref().and_then(|status| status.config_in_use.as_deref());
-    let deployed = view.files.get(layout::CONFIG).map(String::as_str) == inventory.deployed_of(node);
+    let deployed = view.files.get(paths::CONFIG).map(String::as_str) == inventory.deployed_of(node);
     let text = text.or(view.config_text.as_deref().filter(|_| deployed))?;
-    Some(NodeConfig::parse(text, layout::CONFIG).ok()?.parameters.value_max_bytes)
+    Some(NodeConfig::parse(text, paths::CONFIG).ok()?.parameters.value_max_bytes)
 }

@@ -3,7 +3,7 @@
 
 use dkc_base::ordering::Order;
 
-use crate::words::remedy::Advice;
+use crate::wording::remedy::Advice;
 
 /// The maximum number of suggestions shown.
 const SUGGESTIONS_MAX: usize = 3;

@@ -1,6 +1,6 @@
 //! Tests what `check --fix` repairs and what it leaves unchanged.
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{NodeView, ObservedState, RunState, ServiceManager};
 use dkc_inventory::planning::{Danger, Plan, RepairRequest, deploy, mend};
@@ -62,13 +62,13 @@ fn damaged_or_missing_node_files_are_repaired() {
     let checked = format!("check the configuration in {DIR}");
     let gone = |observed: &mut ObservedState| {
         let node = view(observed);
-        node.files.remove(layout::CONFIG);
+        node.files.remove(paths::CONFIG);
         node.config_text = None;
     };
     check(gone, &[&written, &checked]);
     let edit_manually = |observed: &mut ObservedState| {
         let node = view(observed);
-        node.files.insert(layout::CONFIG.into(), render::digest("x"));
+        node.files.insert(paths::CONFIG.into(), render::digest("x"));
         node.config_text = Some("x".into());
     };
     check(edit_manually, &[&format!("replace {DIR}/node.yaml"), &checked]);

@@ -1,6 +1,6 @@
 //! Tests that `status --drift` finds exactly what a deploy would change.
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{NodeView, ObservedState, ServiceManager};
 use dkc_inventory::planning::{DriftCause, DriftRequest, FileDrift, deploy, drift, drift_text};
@@ -42,7 +42,7 @@ fn view(observed: &mut ObservedState) -> &mut NodeView {
 }
 
 fn write(view: &mut NodeView, text: String) {
-    view.files.insert(layout::CONFIG.into(), render::digest(&text));
+    view.files.insert(paths::CONFIG.into(), render::digest(&text));
     view.config_text = Some(text);
 }
 
@@ -133,7 +133,7 @@ fn other_drift_is_reported_with_the_command_that_fixes_it() {
         "c0-0 dkcd on 10.77.0.11: differs     → upgrade -n c0",
     );
     check(
-        &|observed| drop(view(observed).files.insert(layout::TLS_CA.into(), "foreign".into())),
+        &|observed| drop(view(observed).files.insert(paths::TLS_CA.into(), "foreign".into())),
         "c0-0 tls/ca.pem on 10.77.0.11: differs     → deploy -n c0 --config-only",
     );
     check(
@@ -157,7 +157,7 @@ fn drift_is_reported_exactly_when_a_deploy_has_work_to_do() {
         let node = view(&mut observed);
         match hit {
             0 => {}
-            1 => drop(node.files.remove(layout::CONFIG)),
+            1 => drop(node.files.remove(paths::CONFIG)),
             2 => node.program = None,
             _ => node.certificate_days = None,
         }

@@ -1,7 +1,7 @@
 //! Tests this release's shell on a cluster that runs the first release. It writes no file that
 //! the nodes cannot read, and warns before an irreversible change.
 
-use dkc_cluster::config::{Vocabulary, layout};
+use dkc_cluster::config::{Vocabulary, paths};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState};
 use dkc_inventory::planning::{HostAction, UpgradeRequest, UpgradeTarget, deploy};
@@ -70,7 +70,7 @@ fn of_the_first_release() -> (Inventory, ObservedState) {
         let config = render::node_config(&inventory, &node).unwrap();
         let text = if node.is_server() { render::config_text(&config) } else { SLAVE.to_owned() };
         let view = view(&inventory, &mut observed, &node);
-        view.files.insert(layout::CONFIG.into(), render::digest(&text));
+        view.files.insert(paths::CONFIG.into(), render::digest(&text));
         view.config_text = Some(text);
         view.program = Some(OLD.into());
         view.reads = Some(Vocabulary::UNREPORTED);

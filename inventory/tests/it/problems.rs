@@ -2,7 +2,7 @@
 //! advice.
 
 use dkc_base::ids::{MemberNo, NodeId, SlaveId, TabletId};
-use dkc_cluster::config::{Setting, layout};
+use dkc_cluster::config::{Setting, paths};
 use dkc_cluster::control::{
     Blob, Health, LockedKeys, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus, TabletStatus,
     Transfer,
@@ -282,7 +282,7 @@ fn a_node_that_failed_on_its_configuration_gets_advice_to_restore_it_and_start()
     let broken = |inventory: &Inventory, observed: &mut ObservedState| {
         let view = view(inventory, observed, &slave());
         fail(view, message);
-        view.files.insert(layout::CONFIG.into(), "another".into());
+        view.files.insert(paths::CONFIG.into(), "another".into());
     };
     let text = "outage slave 0: does not run: node.yaml:30:15: heartbeat_ms: invalid, for 4 min → deploy -n c0 --config-only";
     check(broken, text);
@@ -295,7 +295,7 @@ fn a_node_that_failed_on_its_configuration_gets_advice_to_restore_it_and_start()
     let gone = |inventory: &Inventory, observed: &mut ObservedState| {
         let view = view(inventory, observed, &server(1));
         fail(view, "systemd gave up (exit-code)");
-        view.files.remove(layout::CONFIG);
+        view.files.remove(paths::CONFIG);
         lose(inventory, observed, 1);
     };
     check(gone, "weak No.1: does not run: its node.yaml is gone, for 4 min → deploy -n c0 --config-only");
@@ -329,7 +329,7 @@ fn a_server_on_the_wrong_port_does_not_count_as_a_voter_although_it_answers() {
         server_status_mut(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
         // This server's view of the other servers is ignored.
         server_status_mut(inventory, observed, 1).meta_leader = None;
-        view(inventory, observed, &server(1)).files.insert(layout::CONFIG.into(), "another".into());
+        view(inventory, observed, &server(1)).files.insert(paths::CONFIG.into(), "another".into());
     };
     let text = "listens on 10.77.0.12:8999 instead of its registered address 10.77.0.12:8020";
     let report = check(moved, &format!("weak No.1: {text} → deploy -n c0 --config-only"));

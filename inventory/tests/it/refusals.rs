@@ -1,7 +1,7 @@
 //! Tests every reason for refusing a plan, with the text that the operator sees.
 
 use dkc_base::ids::{MemberNo, NodeUuid, SlaveId};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Exposure, HostFacts, NodeView, ObservedState, RunState};
 use dkc_inventory::planning::{
@@ -235,7 +235,7 @@ fn start_is_refused_where_it_could_not_succeed() {
     );
     let mut drifted = observed.clone();
     let view = lab::facts_mut(&mut drifted, "10.77.0.13").nodes.get_mut(&node(2)).unwrap();
-    view.files.insert(layout::CONFIG.into(), "edited by hand".into());
+    view.files.insert(paths::CONFIG.into(), "edited by hand".into());
     assert_eq!(
         refused(start(&inventory, &drifted, servers(&[]))),
         "Refused: 10.77.0.13: the configuration of server 2 of c0 differs from the inventory"

@@ -1,7 +1,7 @@
 //! Tests that a deploy starts the nodes that it repairs, but not the nodes that an operator has stopped.
 
 use dkc_base::ids::{MemberNo, SlaveId};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::planning::{DeployRequest, Plan, deploy, still_stopped};
@@ -46,7 +46,7 @@ fn check(node: &NodeName, hurt: impl Fn(&mut NodeView), starts: &[&str], left: &
 
 fn breaks(view: &mut NodeView) {
     view.config_text = Some(": [".into());
-    view.files.insert(layout::CONFIG.into(), "another".into());
+    view.files.insert(paths::CONFIG.into(), "another".into());
 }
 
 fn fails(view: &mut NodeView, has_given_up: bool) {
@@ -121,7 +121,7 @@ fn a_server_that_listens_on_the_wrong_port_is_restarted() {
     let config = dkc_inventory::render::node_config(&inventory, &server()).unwrap();
     let text = dkc_inventory::render::config_text(&config).replace("10.77.0.12:8020", "10.77.0.12:8021");
     let wrong_port = |view: &mut NodeView| {
-        view.files.insert(layout::CONFIG.into(), "another".into());
+        view.files.insert(paths::CONFIG.into(), "another".into());
         view.config_text = Some(text.clone());
         view.status.as_mut().unwrap().config_in_use = Some(text.clone());
     };

@@ -2,7 +2,7 @@
 //! be afterwards. Each step makes the same checks as a real one. For example, it must not replace a file
 //! whose content differs from what the plan expects.
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::edit::{forget_deployed, record_deployed, record_founded};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{
@@ -87,11 +87,11 @@ fn on_node(view: &mut NodeView, action: &HostAction, has_program: impl Fn(&str) 
         }
         HostAction::WriteFile { text, replaces, .. } => {
             assert_eq!(
-                view.files.get(layout::CONFIG),
+                view.files.get(paths::CONFIG),
                 replaces.as_ref(),
                 "the file is not the one planned for"
             );
-            view.files.insert(layout::CONFIG.into(), render::digest(text));
+            view.files.insert(paths::CONFIG.into(), render::digest(text));
             view.config_text = Some(text.clone());
         }
         HostAction::IssueCertificate { is_server, namespaces, addresses, .. } => {
@@ -109,8 +109,8 @@ fn on_node(view: &mut NodeView, action: &HostAction, has_program: impl Fn(&str) 
                 namespaces: (!is_server).then(|| namespaces.iter().cloned().collect()),
                 addresses: addresses.iter().cloned().collect(),
             });
-            view.files.insert(layout::TLS_CA.into(), "anchors".into());
-            view.files.insert(layout::TLS_CERT.into(), "leaf".into());
+            view.files.insert(paths::TLS_CA.into(), "anchors".into());
+            view.files.insert(paths::TLS_CERT.into(), "leaf".into());
         }
         HostAction::LinkProgram { digest, .. } => {
             assert!(has_program(digest), "linked before it was uploaded");

@@ -130,7 +130,7 @@ fn a_lost_authority_is_not_replaced_if_no_server_has_its_certificate() {
     let (inventory, mut observed) = running();
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13"] {
         for view in lab::facts_mut(&mut observed, host).nodes.values_mut() {
-            view.files.remove(dkc_cluster::config::layout::TLS_CA);
+            view.files.remove(dkc_cluster::config::paths::TLS_CA);
         }
     }
     let request = RotateRequest { authorities: Default::default(), ..rotate_request(true) };

@@ -2,7 +2,7 @@
 //! and how they are undone.
 
 use dkc_base::ids::{ClusterName, MemberNo};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MemberChange};
 use dkc_inventory::model::{NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
@@ -135,7 +135,7 @@ fn a_continued_grow_reuses_the_server_that_the_first_machine_installed() {
     let text = render::config_text(&render::node_config(&grown.inventory, &node).unwrap());
     let other = text.replace("10.77.0.14:8020", "10.77.0.14:9020");
     let view = lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.get_mut(&node).unwrap();
-    view.files.insert(layout::CONFIG.into(), render::digest(&text));
+    view.files.insert(paths::CONFIG.into(), render::digest(&text));
     view.config_text = Some(other);
     assert_eq!(register_locally(&mut stage).1, None, "it is for another address");
     lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.get_mut(&node).unwrap().config_text = Some(text);

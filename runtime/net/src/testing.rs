@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, NodeId, NodeUuid, RingVersion};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::wire::{Hello, Refusal};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use tempfile::TempDir;
@@ -74,7 +74,7 @@ impl Authority {
 
     pub(crate) fn node_until(&self, identity: Identity, not_after: OffsetDateTime) -> PathBuf {
         let directory = self.root.path().join(Uuid::new_v4().to_string());
-        std::fs::create_dir_all(directory.join(layout::TLS_DIR)).unwrap();
+        std::fs::create_dir_all(directory.join(paths::TLS_DIR)).unwrap();
         self.write(&directory, identity, not_after);
         directory
     }
@@ -86,9 +86,9 @@ impl Authority {
         parameters.not_after = not_after;
         let key = KeyPair::generate().unwrap();
         let leaf = parameters.signed_by(&key, &self.issuer).unwrap();
-        std::fs::write(directory.join(layout::TLS_CA), &self.ca_pem).unwrap();
-        std::fs::write(directory.join(layout::TLS_CERT), leaf.pem()).unwrap();
-        std::fs::write(directory.join(layout::TLS_KEY), key.serialize_pem()).unwrap();
+        std::fs::write(directory.join(paths::TLS_CA), &self.ca_pem).unwrap();
+        std::fs::write(directory.join(paths::TLS_CERT), leaf.pem()).unwrap();
+        std::fs::write(directory.join(paths::TLS_KEY), key.serialize_pem()).unwrap();
     }
 
     /// Creates a node directory whose leaf is signed by the last of the intermediates. They are given as
@@ -113,8 +113,8 @@ impl Authority {
         let key = KeyPair::generate().unwrap();
         let leaf = parameters.signed_by(&key, last.as_ref().unwrap_or(&self.issuer)).unwrap();
         let text = key.serialize_pem() + &leaf.pem() + &chain.concat();
-        std::fs::write(directory.join(layout::TLS_CERT), text).unwrap();
-        std::fs::remove_file(directory.join(layout::TLS_KEY)).unwrap();
+        std::fs::write(directory.join(paths::TLS_CERT), text).unwrap();
+        std::fs::remove_file(directory.join(paths::TLS_KEY)).unwrap();
         directory
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dkc_base::ids::ClusterId;
 use dkc_cluster::certificate::SERVER_NAME;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::token::Secret;
 use dkc_cluster::versions::VersionRange;
 use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST, WIRE_VERSION_UNNEGOTIATED};
@@ -295,7 +295,7 @@ impl Tls {
     /// Checks that peers with the same trust anchors would now accept `chain` as this node's certificate.
     pub fn check_own(&self, chain: &[CertificateDer<'_>]) -> Result<Peer, TlsError> {
         let own = Peer::of_chain(chain)?;
-        let path = self.directory.join(layout::TLS_CERT);
+        let path = self.directory.join(paths::TLS_CERT);
         if own.identity != self.identity {
             return Err(TlsError::NotOurs { path, found: own.identity, wanted: self.identity });
         }
@@ -411,9 +411,9 @@ fn read_files(directory: &Path) -> Result<Files, TlsError> {
         let path = directory.join(name);
         std::fs::read(&path).map_err(|source| TlsError::File { path, source })
     };
-    let (anchors, node) = (read(layout::TLS_CA)?, read(layout::TLS_CERT)?);
+    let (anchors, node) = (read(paths::TLS_CA)?, read(paths::TLS_CERT)?);
     let has_key = PrivateKeyDer::from_pem_slice(&node).is_ok();
-    let key = if has_key { None } else { Some(read(layout::TLS_KEY)?) };
+    let key = if has_key { None } else { Some(read(paths::TLS_KEY)?) };
     Ok(Files { anchors, node, key })
 }
 
@@ -423,11 +423,11 @@ fn load(
     identity: Identity,
     files: Files,
 ) -> Result<LoadedTls, TlsError> {
-    let content = |why: String| TlsError::Content { path: directory.join(layout::TLS_CERT), why };
+    let content = |why: String| TlsError::Content { path: directory.join(paths::TLS_CERT), why };
     let chain = certificates(&files.node).map_err(content)?;
     let own = Peer::of_chain(&chain).map_err(|error| content(error.to_string()))?;
     if own.identity != identity {
-        let path = directory.join(layout::TLS_CERT);
+        let path = directory.join(paths::TLS_CERT);
         return Err(TlsError::NotOurs { path, found: own.identity, wanted: identity });
     }
     let validity = own.validity;
@@ -435,7 +435,7 @@ fn load(
     // Verify the chain as of the start of its validity period, so that a node can start with an expired
     // certificate. A server then renews it with its own issuer.
     let leads = verify(&loaded.roots, &chain, validity.from_s.max(0));
-    leads.map_err(|error| content(format!("no CA in {} has signed it ({error})", layout::TLS_CA)))?;
+    leads.map_err(|error| content(format!("no CA in {} has signed it ({error})", paths::TLS_CA)))?;
     Ok(loaded)
 }
 
@@ -483,11 +483,11 @@ fn build_configs(
     files: Files,
 ) -> Result<LoadedTls, TlsError> {
     let content = |name: &str, why: String| TlsError::Content { path: directory.join(name), why };
-    let roots = Arc::new(parse_roots(&files.anchors).map_err(|why| content(layout::TLS_CA, why))?);
-    let chain = certificates(&files.node).map_err(|why| content(layout::TLS_CERT, why))?;
+    let roots = Arc::new(parse_roots(&files.anchors).map_err(|why| content(paths::TLS_CA, why))?);
+    let chain = certificates(&files.node).map_err(|why| content(paths::TLS_CERT, why))?;
     let (key_file, key) = match &files.key {
-        None => (layout::TLS_CERT, &files.node),
-        Some(key) => (layout::TLS_KEY, key),
+        None => (paths::TLS_CERT, &files.node),
+        Some(key) => (paths::TLS_KEY, key),
     };
     let key = PrivateKeyDer::from_pem_slice(key)
         .map_err(|error| content(key_file, format!("no private key in PEM: {error}")))?;

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dkc_cluster::config::{BadConfig, ConfigChange, NodeConfig, Parameters, layout};
+use dkc_cluster::config::{BadConfig, ConfigChange, NodeConfig, Parameters, paths};
 use dkc_cluster::control::ControlReply;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
@@ -27,7 +27,7 @@ pub enum ConfigError {
 
 /// Reads and checks the configuration of the node in `directory`.
 pub fn read(directory: &Path) -> Result<NodeConfig, ConfigError> {
-    let path = directory.join(layout::CONFIG);
+    let path = directory.join(paths::CONFIG);
     let text = std::fs::read_to_string(&path)
         .map_err(|source| ConfigError::NoConfig { path: path.clone(), source })?;
     let config = NodeConfig::parse(&text, &path.display().to_string())?;
@@ -175,7 +175,7 @@ parameters:
             Ok::<_, ReloadError>(reload.change.dynamic)
         };
         let check = async |text: &str, want: Result<&[&str], &str>| {
-            std::fs::write(folder.path().join(layout::CONFIG), text).expect("room for a file");
+            std::fs::write(folder.path().join(paths::CONFIG), text).expect("room for a file");
             match (reload().await, want) {
                 (Ok(changed), Ok(want)) => assert_eq!(changed, want),
                 (Err(error), Err(want)) => assert!(error.to_string().contains(want), "{error}"),
@@ -204,7 +204,7 @@ parameters:
         .await;
         check(&format!("{more}  log_level: 'info,=,'\n"), Err("invalid log_level 'info,=,'")).await;
         check("version: 1", Err("missing field")).await;
-        std::fs::remove_file(folder.path().join(layout::CONFIG)).expect("it was there");
+        std::fs::remove_file(folder.path().join(paths::CONFIG)).expect("it was there");
         assert!(reload().await.is_err(), "no file");
         assert_eq!(in_use.config().parameters.merge_incoming_max, 5, "the last good one stays");
         assert_eq!(applied.into_inner(), [2, 2, 2, 2, 5], "what is refused reaches nobody");

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use dkc_base::ids::GroupId;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 
 use crate::durable_file;
 
@@ -69,7 +69,7 @@ fn mark_removed(directory: &Path, removed_by: &dyn Display) -> io::Result<()> {
     let message = format!(
         "removed from its cluster, says {removed_by}; it can never return, and this directory is no longer needed\n"
     );
-    write_mark(directory, layout::REMOVED, &message)
+    write_mark(directory, paths::REMOVED, &message)
 }
 
 fn write_mark(directory: &Path, name: &str, message: &str) -> io::Result<()> {
@@ -83,7 +83,7 @@ fn write_mark(directory: &Path, name: &str, message: &str) -> io::Result<()> {
 /// Exits because this node's data was rolled back to an older copy. A marker file is written first, so that
 /// the node also refuses to start while the servers that noticed the rollback are down.
 pub fn put_back(message: &dyn Display) -> ! {
-    let mark = |node: &ThisNode| write_mark(&node.directory, layout::PUT_BACK, &format!("{message}\n"));
+    let mark = |node: &ThisNode| write_mark(&node.directory, paths::PUT_BACK, &format!("{message}\n"));
     if let Some(Err(error)) = NODE.get().map(mark) {
         tracing::warn!(%error, "mark not written");
     }
@@ -100,7 +100,7 @@ pub fn cloned(message: &dyn Display) -> ! {
 /// not block the next start, because the operator may have restored an image of the data.
 pub fn mark_damaged(directory: &Path, reason: &dyn Display) {
     let message = reason.to_string().replace('\n', " ") + "\n";
-    if let Err(error) = durable_file::replace_public(&directory.join(layout::DAMAGED), message.as_bytes()) {
+    if let Err(error) = durable_file::replace_public(&directory.join(paths::DAMAGED), message.as_bytes()) {
         tracing::warn!(%error, "mark not written");
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::wire::PeerMessage;
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_platform::concurrent::join_all;
@@ -37,7 +37,7 @@ pub(crate) struct Clocks {
 impl Clocks {
     pub(crate) fn new(agreed: Arc<AgreedClock>, transport: Arc<Transport>, directory: &Path) -> Clocks {
         let boot = (!cfg!(feature = "simulation")).then(dkc_platform::host::boot_id).flatten();
-        let record = boot.map(|boot| (directory.join(layout::DATA_DIR).join("clock"), boot));
+        let record = boot.map(|boot| (directory.join(paths::DATA_DIR).join("clock"), boot));
         if let Some((path, boot)) = &record
             && let Some(words) = std::fs::read_to_string(path).unwrap_or_default().strip_prefix(boot)
         {

@@ -3,18 +3,18 @@
 
 use std::path::{Path, PathBuf};
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::ControlReply;
 use dkc_platform::durable_file::{self, PUBLIC_MODE};
 
 fn path_in(directory: &Path) -> PathBuf {
-    directory.join(layout::DATA_DIR).join("first-start")
+    directory.join(paths::DATA_DIR).join("first-start")
 }
 
 /// Records the present time if the server has never opened its log. A failure prevents no start.
 pub(crate) fn record(directory: &Path) {
     let text = format!("{}\n", dkc_platform::clock::now_ms());
-    if matches!(directory.join(layout::RAFT_LOG_DIR).try_exists(), Ok(false))
+    if matches!(directory.join(paths::RAFT_LOG_DIR).try_exists(), Ok(false))
         && let Err(error) = durable_file::replace(&path_in(directory), text.as_bytes(), PUBLIC_MODE)
     {
         tracing::warn!(%error, "time of the first start not recorded");

@@ -6,14 +6,14 @@
 
 use std::path::Path;
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 
 use crate::disk::DiskError;
 
 /// Fails if the log or the state store has a format that this executable cannot read. Missing files are
 /// accepted.
 pub fn check_formats(directory: &Path) -> Result<(), DiskError> {
-    dkc_storage::check_format(&directory.join(layout::STATE_DIR))?;
-    dkc_log::check_format(&directory.join(layout::RAFT_LOG_DIR))?;
+    dkc_storage::check_format(&directory.join(paths::STATE_DIR))?;
+    dkc_log::check_format(&directory.join(paths::RAFT_LOG_DIR))?;
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX, RollCallAnswer};
 use dkc_cluster::wire::PeerMessage;
 use dkc_node::directory_lock::read_pid;
@@ -53,14 +53,14 @@ impl NodeHome {
         if self.has_failed_before || !is_supervised(&self.directory) {
             return None;
         }
-        Some(hex::encode(Sha256::digest(std::fs::read(self.directory.join(layout::CONFIG)).ok()?)))
+        Some(hex::encode(Sha256::digest(std::fs::read(self.directory.join(paths::CONFIG)).ok()?)))
     }
 }
 
 /// Returns whether this process would be restarted after a failure. If there is a valid pid file, the
 /// supervisor that it names must be the parent of this process. Otherwise the process must run under systemd.
 fn is_supervised(directory: &Path) -> bool {
-    match read_pid(&directory.join(layout::PID_FILE)) {
+    match read_pid(&directory.join(paths::PID_FILE)) {
         Ok(supervisor) => supervisor == std::os::unix::process::parent_id(),
         Err(_) => dkc_platform::notify::is_under_systemd(),
     }

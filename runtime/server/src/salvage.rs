@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::{NodeConfig, Role, ServerRole, layout};
+use dkc_cluster::config::{NodeConfig, Role, ServerRole, paths};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::{ALL_SLOTS, founding_slots};
 use dkc_cluster::salvage::{SalvagedReplica, SalvagedServer, SlotRange};
@@ -92,7 +92,7 @@ impl Salvager {
         let Role::Server(role) = config.role.clone() else {
             return Err(SalvageFailed::Slave(directory.display().to_string()));
         };
-        for part in [layout::IDENTITY, layout::RAFT_LOG_DIR, layout::STATE_DIR] {
+        for part in [paths::IDENTITY, paths::RAFT_LOG_DIR, paths::STATE_DIR] {
             // Check that the data exists first, because opening would create an empty log or state store.
             if matches!(directory.join(part).try_exists(), Ok(false)) {
                 return Err(SalvageFailed::NoData(directory.join(part).display().to_string()));
@@ -102,7 +102,7 @@ impl Salvager {
         #[cfg(debug_assertions)]
         dkc_raft::injected::look_in(directory);
         let (log, store) = Disk::open_log_and_store(directory, &config, &role)?;
-        let path = directory.join(layout::PUT_BACK);
+        let path = directory.join(paths::PUT_BACK);
         let is_put_back = path.try_exists().map_err(|source| {
             DiskError::Storage(dkc_storage::StorageError::Io { step: "look at", path: path.clone(), source })
         })?;
@@ -195,7 +195,7 @@ fn attempt_name(AttemptId { began_ms, nonce, number, generation }: AttemptId) ->
 /// Takes the directory lock. It retries, because a process that was just asked to stop may still hold the
 /// lock.
 fn take_lock(directory: &Path) -> Result<DirectoryLock, LockError> {
-    let path = directory.join(layout::DAEMON_LOCK);
+    let path = directory.join(paths::DAEMON_LOCK);
     Retry::times(LOCK_ATTEMPTS_MAX, LOCK_PAUSE)
         .run_blocking(|| DirectoryLock::take(&path), |taken| matches!(taken, Err(LockError::Held { .. })))
 }
@@ -299,7 +299,7 @@ pub async fn run(directory: &Path, ready: impl FnOnce()) -> Result<(), SalvageFa
     let salvager =
         opening.await.unwrap_or_else(|error| panic!("opening the directory ended without a result: {error}"));
     let salvager = Arc::new(salvager?);
-    let socket = directory.join(layout::CONTROL_SOCKET);
+    let socket = directory.join(paths::CONTROL_SOCKET);
     let listener = control::open(&socket)?;
     let mut activity = salvager.activity.subscribe();
     let answering = dkc_platform::task::spawn(control::serve(listener, salvager.clone()));

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dkc_base::ids::NodeUuid;
-use dkc_cluster::config::{NodeConfig, ServerRole, layout};
+use dkc_cluster::config::{NodeConfig, ServerRole, paths};
 use dkc_log::LogError;
 use dkc_net::certificates::Signer;
 use dkc_net::{Identity, Listener, NodeRole, Tls, TlsError};
@@ -150,7 +150,7 @@ async fn start(
     let listening = Listener::bind(&role.listen, tls.clone(), parameters.connections_max).await;
     let listener =
         listening.map_err(|source| StartError::Listen { address: role.listen.to_string(), source })?;
-    let socket = directory.join(layout::CONTROL_SOCKET);
+    let socket = directory.join(paths::CONTROL_SOCKET);
     let control = control::open(&socket)?;
     if role.is_founder {
         crate::first_start::record(&directory);
@@ -168,7 +168,7 @@ async fn start(
         has_failed_before,
         stopped,
     };
-    let damaged = parts.directory.join(layout::DAMAGED);
+    let damaged = parts.directory.join(paths::DAMAGED);
     let RunningServer { server, router, mut tasks } = RunningServer::start(parts).await?;
     // The start succeeded, so remove the file in which an earlier start recorded that the data was corrupt.
     // The data may have been restored since.

@@ -156,7 +156,7 @@ use std::time::{Duration, Instant};
 
 pub use disabled_commands::disable_commands;
 use dkc_base::ids::{Namespace, SlaveId};
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, paths};
 use dkc_cluster::control::{RestartProgress, ServerLink};
 use dkc_cluster::feed::PartnerLink;
 use dkc_cluster::metrics;
@@ -229,7 +229,7 @@ impl Slave {
         let shared = Arc::new(SharedResources {
             redis_pairs,
             reach: Arc::default(),
-            data_directory: directory.join(layout::DATA_DIR),
+            data_directory: directory.join(paths::DATA_DIR),
             router: router.clone(),
             tls: tls.clone(),
             in_use: in_use.clone(),
@@ -405,7 +405,7 @@ impl RunningSlave {
             self.history.close().await;
             // Remove the control socket's file, because a leftover file makes the node look crashed. It may
             // already be gone.
-            let _ = unix_socket::remove(&self.slave.directory.join(layout::CONTROL_SOCKET));
+            let _ = unix_socket::remove(&self.slave.directory.join(paths::CONTROL_SOCKET));
             tracing::info!("stopped");
             drop(self.tasks);
         })
@@ -434,7 +434,7 @@ async fn start(
     }
     let unbound = inheritance.unbound_pairs(&possible);
     let bound = slave.pairs.bind(&unbound).await?;
-    let control = control::open(&directory.join(layout::CONTROL_SOCKET))?;
+    let control = control::open(&directory.join(paths::CONTROL_SOCKET))?;
     let mut offered = inheritance.take(&possible, &slave.shared.handover);
     offered.extend(unbound.into_iter().map(|pair| pair.listen).zip(bound));
     slave.pairs.offer(offered);

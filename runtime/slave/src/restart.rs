@@ -21,7 +21,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::config::{Pair, layout};
+use dkc_cluster::config::{Pair, paths};
 use dkc_cluster::control::RestartProgress;
 use dkc_platform::{exec, notify};
 use serde::{Deserialize, Serialize};
@@ -72,7 +72,7 @@ impl SavedSlave {
             self.sockets().filter_map(|socket| Option::as_ref(socket).map(OwnedFd::as_fd)).collect();
         let mut command = Command::new(program);
         // The name of the link selects the daemon in an executable that is also the shell.
-        command.arg0(directory.join(layout::PROGRAM_LINK)).args(["run", "--dir"]).arg(directory);
+        command.arg0(directory.join(paths::PROGRAM_LINK)).args(["run", "--dir"]).arg(directory);
         exec::replace_program(command, &state, &sockets)
     }
 
@@ -91,7 +91,7 @@ impl SavedSlave {
         self.pairs = std::mem::take(&mut *slave.shared.handover.pairs.lock());
         let connections: usize = self.pairs.iter().map(|pair| pair.connections.len()).sum();
         tracing::info!(connections, "handing over to the new program");
-        let program = slave.directory.join(layout::PROGRAM_LINK);
+        let program = slave.directory.join(paths::PROGRAM_LINK);
         let Err(error) = self.pass_to(&program, &slave.directory);
         self.give_back(&slave.directory, format!("{}: {error}", program.display()));
         std::process::exit(1)
@@ -102,7 +102,7 @@ impl SavedSlave {
 /// why there is no restart.
 pub(super) async fn prepare(slave: &Slave) -> Result<SavedSlave, RestartProgress> {
     let declined = |reason: &str| RestartProgress::Declined(reason.to_owned());
-    let program = slave.directory.join(layout::PROGRAM_LINK);
+    let program = slave.directory.join(paths::PROGRAM_LINK);
     if !program.is_symlink() && !program.exists() {
         return Err(declined("the node's directory has no program"));
     }

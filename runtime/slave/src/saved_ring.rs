@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dkc_base::ids::{ClusterId, RingVersion};
-use dkc_cluster::config::{NodeConfig, ServerEntry, layout};
+use dkc_cluster::config::{NodeConfig, ServerEntry, paths};
 use dkc_cluster::ring::RingMap;
 use dkc_cluster::wire::{decode_ring, encode_ring};
 use dkc_platform::{durable_file, worker};
@@ -40,7 +40,7 @@ impl SavedRing {
     /// Loads the saved ring map and servers, and appends the configured servers that are not among them.
     /// Files of another cluster are ignored.
     pub(crate) fn load(directory: &Path, config: &NodeConfig) -> SavedRing {
-        let data = directory.join(layout::DATA_DIR);
+        let data = directory.join(paths::DATA_DIR);
         let ring = read(&data.join(RING_FILE), |bytes| decode_ring(bytes).map_err(|error| error.to_string()));
         let file = read(&data.join(SERVERS_FILE), |bytes| {
             serde_yaml::from_slice::<ServersFile>(bytes).map_err(|error| error.to_string())
@@ -77,7 +77,7 @@ pub(super) async fn keep_saving(slave: Arc<Slave>) {
         let newest = ring.borrow_and_update().clone();
         if let Some(newest) = newest.filter(|newest| Some(newest) != written.as_ref()) {
             written = Some(newest.clone());
-            let data = slave.directory.join(layout::DATA_DIR);
+            let data = slave.directory.join(paths::DATA_DIR);
             let saved = tokio::task::spawn_blocking(move || save(&data, &newest)).await;
             if let Ok(Err(error)) = saved {
                 worker::failed!(warn, %error, "ring map not saved");
@@ -150,7 +150,7 @@ mod tests {
     }
     fn check(prepare: impl FnOnce(&Path), want_servers: &[u32], want_ring: bool) {
         let directory = tempfile::tempdir().unwrap();
-        let data = directory.path().join(layout::DATA_DIR);
+        let data = directory.path().join(paths::DATA_DIR);
         std::fs::create_dir(&data).unwrap();
         prepare(&data);
         let saved = SavedRing::load(directory.path(), &config());

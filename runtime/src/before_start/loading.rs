@@ -11,7 +11,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_platform::durable_file;
 use dkc_platform::notify::{self, notify};
 use nix::sys::resource::{UsageWho, getrusage};
@@ -75,7 +75,7 @@ struct Note {
 
 impl Note {
     fn new(directory: &Path) -> Note {
-        Note { path: directory.join(layout::WAITING), reported_bytes: 0, idle_polls: 0 }
+        Note { path: directory.join(paths::WAITING), reported_bytes: 0, idle_polls: 0 }
     }
 
     /// Returns the new text if there was progress. The reporter's own I/O is far below a MiB.
@@ -113,9 +113,9 @@ mod tests {
     #[test]
     fn a_start_is_reported_only_while_it_makes_progress() {
         let directory = tempfile::tempdir().expect("a directory");
-        fs::create_dir(directory.path().join(layout::RUN_DIR)).expect("run/");
+        fs::create_dir(directory.path().join(paths::RUN_DIR)).expect("run/");
         let mut note = Note::new(directory.path());
-        let on_disk = || loaded_mib(&fs::read_to_string(directory.path().join(layout::WAITING)).ok()?);
+        let on_disk = || loaded_mib(&fs::read_to_string(directory.path().join(paths::WAITING)).ok()?);
         assert_eq!((note.update(MIB - 1), on_disk()), (None, None));
         assert!(note.update(7 * MIB).is_some());
         for _ in 0..IDLE_POLLS_MAX {

@@ -13,7 +13,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use std::{fs, io};
 
-use dkc_cluster::config::{Parameters, layout};
+use dkc_cluster::config::{Parameters, paths};
 use dkc_platform::durable_file;
 use dkc_platform::notify::notify;
 use dkc_platform::retry::Retry;
@@ -86,7 +86,7 @@ pub fn carry_out(directory: &Path, parameters: &Parameters) -> Result<Verdict, B
 
 fn clear_wait_report(directory: &Path) {
     // The file usually does not exist. It is only informational, so a leftover is harmless.
-    let _ = fs::remove_file(directory.join(layout::WAITING));
+    let _ = fs::remove_file(directory.join(paths::WAITING));
 }
 
 fn has_no_steps(parameters: &Parameters) -> bool {
@@ -145,7 +145,7 @@ async fn pause(directory: &Path, message: &str, pause_s: u64) {
 fn report_wait(directory: &Path, message: &str) {
     tracing::info!("waiting for {message}");
     notify(NotifyState::Status(&format!("waiting for {message}")));
-    let path = directory.join(layout::WAITING);
+    let path = directory.join(paths::WAITING);
     // Errors are ignored, because a full disk must not keep the node from starting.
     let _ = durable_file::replace_public(&path, format!("{message}\n").as_bytes());
 }
@@ -188,7 +188,7 @@ mod tests {
 
     fn directory() -> tempfile::TempDir {
         let directory = tempfile::tempdir().expect("a directory");
-        fs::create_dir(directory.path().join(layout::RUN_DIR)).expect("run/");
+        fs::create_dir(directory.path().join(paths::RUN_DIR)).expect("run/");
         directory
     }
 
@@ -210,7 +210,7 @@ mod tests {
         let reporting = with_command("cat \"$DKC_DIR/run/waiting\" > \"$DKC_DIR/said\"");
         assert_eq!(carry_out(directory.path(), &reporting).expect("starts"), Verdict::Start);
         assert_eq!(fs::read_to_string(at("said")).expect("it ran"), "before_start_command\n");
-        assert!(!at(layout::WAITING).exists());
+        assert!(!at(paths::WAITING).exists());
         let error = carry_out(directory.path(), &with_command("exit 3")).expect_err("it refused");
         assert_eq!(error.to_string(), "before_start_command ended with exit status: 3");
     }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::config::{NodeConfig, Pair, Protocol, layout};
+use dkc_cluster::config::{NodeConfig, Pair, Protocol, paths};
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus, SlaveStatus};
 use dkc_platform::{durable_file, fatal};
 use dkc_server::StartError;
@@ -82,7 +82,7 @@ pub(crate) fn unwritable(path: &Path) -> impl FnOnce(std::io::Error) -> Failure 
 
 pub(crate) fn write_config(directory: &Path, file: &NodeConfig) -> Result<(), Failure> {
     let (path, text) =
-        (directory.join(layout::CONFIG), format!("# Rewritten at every start.\n{}", file.to_yaml()));
+        (directory.join(paths::CONFIG), format!("# Rewritten at every start.\n{}", file.to_yaml()));
     durable_file::replace(&path, text.as_bytes(), CONFIG_MODE).map_err(unwritable(&path))
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn send_request(
     timeout: Duration,
 ) -> Option<ControlReply> {
     let line = request.to_json().ok()?;
-    let reply = dkc_node::control::ask(&directory.join(layout::CONTROL_SOCKET), &line, timeout).ok()?;
+    let reply = dkc_node::control::ask(&directory.join(paths::CONTROL_SOCKET), &line, timeout).ok()?;
     ControlReply::from_json(&reply).ok()
 }
 

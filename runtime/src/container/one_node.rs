@@ -12,7 +12,7 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::certificate::{CertificateRole, Validity, holder_uri};
 use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, Parameters, Role, ServerEntry, ServerRole, Setting, SlaveRole,
-    layout,
+    paths,
 };
 use dkc_net::certificates::params::{leaf_params, params};
 use dkc_platform::clock;
@@ -79,7 +79,7 @@ pub(crate) fn keep_readable_for_rollback(directory: &Path) -> Result<(), Failure
 /// Returns the server's configuration. It keeps the identity of an earlier start in this directory.
 pub(crate) fn server_config(directory: &Path, parameters: Parameters) -> Result<NodeConfig, Failure> {
     // After an error of the disk, a new identity must not replace the earlier one.
-    let may_exist = directory.join(layout::CONFIG).try_exists().unwrap_or(true);
+    let may_exist = directory.join(paths::CONFIG).try_exists().unwrap_or(true);
     let earlier = may_exist.then(|| dkc_node::config::read(directory)).transpose()?;
     let previous = earlier.as_ref().and_then(|config| config.servers.first()).map(|server| &server.address);
     let address = free_address(previous)?;
@@ -134,12 +134,12 @@ pub(crate) fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
         let leaf = leaf_params(&[holder_uri(config.cluster_id, role, config.node_uuid)], &[], validity);
         let key = KeyPair::generate().map_err(no_certificate)?;
         let leaf = leaf.and_then(|leaf| leaf.signed_by(&key, &issuer)).map_err(no_certificate)?;
-        for name in [layout::TLS_DIR, layout::RUN_DIR] {
+        for name in [paths::TLS_DIR, paths::RUN_DIR] {
             let path = directory.join(name);
             durable_file::create_private_directory(&path).map_err(unwritable(&path))?;
         }
         for (name, text) in
-            [(layout::TLS_CA, anchor.clone()), (layout::TLS_CERT, key.serialize_pem() + &leaf.pem())]
+            [(paths::TLS_CA, anchor.clone()), (paths::TLS_CERT, key.serialize_pem() + &leaf.pem())]
         {
             let path = directory.join(name);
             durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE).map_err(unwritable(&path))?;

@@ -10,7 +10,7 @@ use dkc_base::ids::{Namespace, NodeAddress};
 use dkc_base::ordering::Order;
 use dkc_cluster::config::sizing::{SharedHost, fit};
 use dkc_cluster::config::{
-    DATABASES, Emulation, NodeConfig, Pair, Parameter, Parameters, PasswordHash, Protocol, layout,
+    DATABASES, Emulation, NodeConfig, Pair, Parameter, Parameters, PasswordHash, Protocol, paths,
 };
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_node::directory_lock::DirectoryLock;
@@ -221,8 +221,8 @@ fn run(arguments: &ServeArguments, conf: &RedisConf, root: &Path) -> Result<(), 
     dkc_slave::accept_passwords_without_tls();
     dkc_slave::disable_commands(&conf.disabled_commands);
     let (server_dir, slave_dir) = (root.join(SERVER_DIR), root.join(SLAVE_DIR));
-    std::fs::create_dir_all(root.join(layout::RUN_DIR)).map_err(unwritable(root))?;
-    let _lock = DirectoryLock::take(&root.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
+    std::fs::create_dir_all(root.join(paths::RUN_DIR)).map_err(unwritable(root))?;
+    let _lock = DirectoryLock::take(&root.join(paths::DAEMON_LOCK)).map_err(StartError::from)?;
     // `--dir` overrides the setting `dir`, but Redis may have left its data in either.
     let find = || {
         let mut directories =

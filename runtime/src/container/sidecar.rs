@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::certificate::LEAF_DAYS;
-use dkc_cluster::config::{NodeConfig, Protocol, Role, THREADS_MAX, layout};
+use dkc_cluster::config::{NodeConfig, Protocol, Role, THREADS_MAX, paths};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_node::slave_error::SlaveError;
 use dkc_node::{config, logging};
@@ -90,7 +90,7 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     };
     let joined_for = role.pairs.first().map(|pair| pair.namespace.clone());
     role.pairs = pairs(&wanted.namespace.or(joined_for).unwrap_or_default())?;
-    let config = NodeConfig::parse(&config.to_yaml(), layout::CONFIG).map_err(invalid)?;
+    let config = NodeConfig::parse(&config.to_yaml(), paths::CONFIG).map_err(invalid)?;
     node::write_config(&directory, &config)?;
     // The file is left over if the previous process was stopped.
     let _ = fs::remove_file(directory.join(DRAINING));
@@ -114,11 +114,11 @@ fn join(directory: &Path, token_file: &Path, wanted: &WantedPair) -> Result<(), 
     let Some(token) = token else { return join_now(directory, token_file, wanted) };
     let joined_with = format!("{} {}", token.id, wanted.namespace.as_ref().map_or("", Namespace::as_str));
     let lifetime = Duration::from_secs(LEAF_DAYS as u64 * 24 * 3600);
-    let renewed = fs::metadata(directory.join(layout::TLS_CERT)).and_then(|file| file.modified());
+    let renewed = fs::metadata(directory.join(paths::TLS_CERT)).and_then(|file| file.modified());
     let has_expired = renewed.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > lifetime));
     let (record, old) = (directory.join(JOIN_RECORD_FILE), directory.with_extension("old"));
     if has_expired || fs::read_to_string(&record).is_ok_and(|before| before != joined_with) {
-        let _lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
+        let _lock = DirectoryLock::take(&directory.join(paths::DAEMON_LOCK)).map_err(StartError::from)?;
         let new = directory.with_extension("new");
         // An interrupted start may have left it, with another token.
         let _ = fs::remove_dir_all(&new);

@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::certificate::shown;
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 use dkc_net::{Identity, NodeRole, Tls};
 use dkc_node::directory_lock::DirectoryLock;
 use dkc_platform::durable_file::{self, PRIVATE_MODE, PUBLIC_MODE};
@@ -33,7 +33,7 @@ pub(crate) async fn join_directory(
     token: &Path,
     wanted: &WantedPair,
 ) -> Result<bool, JoinError> {
-    if directory.join(layout::CONFIG).exists() {
+    if directory.join(paths::CONFIG).exists() {
         return Ok(false);
     }
     check_free(directory)?;
@@ -43,7 +43,7 @@ pub(crate) async fn join_directory(
     // The directory may have existed already, with another mode.
     fs::set_permissions(&staging, Permissions::from_mode(PRIVATE_DIR_MODE))
         .map_err(JoinError::file("protect", &staging))?;
-    let _lock = DirectoryLock::take(&staging.join(layout::DAEMON_LOCK))?;
+    let _lock = DirectoryLock::take(&staging.join(paths::DAEMON_LOCK))?;
     let key_path = staging.join(KEY_FILE);
     let key = StagedKey::at(&key_path)?;
     let enrolled = enrol_somewhere(&token, &key).await?;
@@ -78,16 +78,16 @@ fn make_directory(path: &Path) -> Result<(), JoinError> {
 /// configuration do not match.
 fn write(directory: &Path, slave: &NewSlave) -> Result<(), JoinError> {
     let config = &slave.config;
-    for name in [layout::TLS_DIR, layout::RUN_DIR, layout::LOG_DIR] {
+    for name in [paths::TLS_DIR, paths::RUN_DIR, paths::LOG_DIR] {
         make_directory(&directory.join(name))?;
     }
     let text = format!("# Written by dkcd slave --join.\n{}", config.to_yaml());
     let files: [(&str, &str, u32); 5] = [
-        (layout::NODE_MARKER, &format!("{}\n", config.node_uuid), CONFIG_MODE),
-        (layout::TLS_CERT, &slave.node_pem, PRIVATE_MODE),
-        (layout::TLS_CERT_SHOWN, &shown(&slave.node_pem), PUBLIC_MODE),
-        (layout::TLS_CA, &slave.anchors_pem, PUBLIC_MODE),
-        (layout::CONFIG, &text, CONFIG_MODE),
+        (paths::NODE_MARKER, &format!("{}\n", config.node_uuid), CONFIG_MODE),
+        (paths::TLS_CERT, &slave.node_pem, PRIVATE_MODE),
+        (paths::TLS_CERT_SHOWN, &shown(&slave.node_pem), PUBLIC_MODE),
+        (paths::TLS_CA, &slave.anchors_pem, PUBLIC_MODE),
+        (paths::CONFIG, &text, CONFIG_MODE),
     ];
     for (name, content, mode) in files {
         let path = directory.join(name);
@@ -135,7 +135,7 @@ mod tests {
         let error = join(&directory, &token).expect_err("occupied").to_string();
         assert!(error.contains("not empty"), "{error}");
         assert_eq!(fs::read(directory.join("precious")).expect("still there"), b"x");
-        fs::write(directory.join(layout::CONFIG), "").expect("written");
+        fs::write(directory.join(paths::CONFIG), "").expect("written");
         assert!(!join(&directory, &token).expect("joined before"));
     }
 

@@ -146,7 +146,7 @@ fn config_of(token: &JoinToken, enrolment: Enrolment, wanted: &WantedPair) -> Re
         parameters,
     };
     // Apply the same validation as for a hand-written file.
-    Ok(NodeConfig::parse(&config.to_yaml(), dkc_cluster::config::layout::CONFIG)?)
+    Ok(NodeConfig::parse(&config.to_yaml(), dkc_cluster::config::paths::CONFIG)?)
 }
 
 /// Reads a token from a file, or from standard input for `-`. The read is limited to the maximum size of a

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! batch    u8 format | u64 now_ms | u32 epoch | u32 items | item…
-//! format   2, or 4 or 5 if it starts a `Layout`, or 6 if it sets the clock back,
+//! format   2, or 4 or 5 if it starts a `StorageLevel`, or 6 if it sets the clock back,
 //!          or the state format (from 12) of a capability that it starts
 //! item     u8 marks: 1 = retry, 2 = has a session
 //!          | with a session: u64 session, u64 sequence, u64 answered_below | write
@@ -43,24 +43,24 @@ const ITEM_TYPICAL_BYTES: usize = 64;
 ///
 /// The number is the format byte of that entry. Format 3 is taken by the entry that splits a tablet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Layout {
+pub enum StorageLevel {
     /// Collections are trees (state format 7).
     Trees = 4,
     /// Large strings are divided into pages when a part of them is changed (state format 8).
     PagedStrings = 5,
 }
 
-impl Layout {
-    /// Returns the newest layout that meets a condition.
-    pub fn newest(is_met: impl Fn(Layout) -> bool) -> Option<Layout> {
-        [Layout::PagedStrings, Layout::Trees].into_iter().find(|layout| is_met(*layout))
+impl StorageLevel {
+    /// Returns the newest level that meets a condition.
+    pub fn newest(is_met: impl Fn(StorageLevel) -> bool) -> Option<StorageLevel> {
+        [StorageLevel::PagedStrings, StorageLevel::Trees].into_iter().find(|level| is_met(*level))
     }
 
-    /// Returns the capability that a release must support to read the layout.
+    /// Returns the capability that a release must support to read the level.
     pub fn capability(self) -> Capability {
         match self {
-            Layout::Trees => Capability::Trees,
-            Layout::PagedStrings => Capability::PagedStrings,
+            StorageLevel::Trees => Capability::Trees,
+            StorageLevel::PagedStrings => Capability::PagedStrings,
         }
     }
 }
@@ -72,8 +72,8 @@ pub struct EntryTerms {
     pub value_max_bytes: usize,
     /// Whether a command that needs too much memory is rolled back. Only old entries lack a budget.
     pub has_budget: bool,
-    /// The tablet uses this layout from this entry on. Only old entries start one.
-    pub starts: Option<Layout>,
+    /// The tablet uses this level from this entry on. Only old entries start one.
+    pub starts: Option<StorageLevel>,
 }
 
 impl Batch {
@@ -101,14 +101,14 @@ impl Batch {
         Ok(Batch::decode_with_limit(bytes)?.0)
     }
 
-    /// Encodes the batch with a limit on the size of values, but without a budget or a new layout.
+    /// Encodes the batch with a limit on the size of values, but without a budget or a new level.
     #[cfg(test)]
     pub(crate) fn encode_with_limit(self, value_max_bytes: usize) -> Bytes {
         self.encode_with_terms(EntryTerms { value_max_bytes, has_budget: false, starts: None })
     }
 
     /// Encodes the batch together with the leader's settings, with which every replica must apply it. An
-    /// empty batch carries only the layout that it starts.
+    /// empty batch carries only the level that it starts.
     pub fn encode_with_terms(mut self, terms: EntryTerms) -> Bytes {
         self.to_entry(terms)
     }
@@ -123,14 +123,14 @@ impl Batch {
             let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
             self.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: has_budget, write });
         }
-        let entry = self.encode_as(starts.map_or(FORMAT, |layout| layout as u8));
+        let entry = self.encode_as(starts.map_or(FORMAT, |level| level as u8));
         self.items.pop();
         entry
     }
 
-    /// Returns the layout that an encoded entry starts. This is the only term that an empty batch can carry.
-    pub fn starts(bytes: &[u8]) -> Option<Layout> {
-        Layout::newest(|layout| bytes.first() == Some(&(layout as u8)))
+    /// Returns the level that an encoded entry starts. This is the only term that an empty batch can carry.
+    pub fn starts(bytes: &[u8]) -> Option<StorageLevel> {
+        StorageLevel::newest(|level| bytes.first() == Some(&(level as u8)))
     }
 
     /// Encodes the empty batch that starts [`Capability::BASELINE`].

@@ -103,7 +103,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use apply::ApplyContext;
-pub use batch::{EntryTerms, Layout};
+pub use batch::{EntryTerms, StorageLevel};
 pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES, answer_max_bytes, double_answer_max_bytes};
 use bytes::Bytes;
 pub use clock::CLOCK_AHEAD_MAX_MS;
@@ -235,7 +235,7 @@ pub struct Tablet {
     /// See [`EntryTerms::has_budget`].
     has_budget: bool,
     /// See [`EntryTerms::starts`].
-    starts: Option<Layout>,
+    starts: Option<StorageLevel>,
     /// See [`Tablet::start_with_next_batch`].
     starts_capability: Option<Capability>,
     /// The data row at which the conversion of collections to trees continues.
@@ -440,8 +440,8 @@ impl Tablet {
         let mut context = ApplyContext::new(self, &own);
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
-        if let Some(layout) = context.tablet.starts {
-            context.use_capability(layout.capability());
+        if let Some(level) = context.tablet.starts {
+            context.use_capability(level.capability());
         }
         if let Some(capability) = context.tablet.starts_capability.take() {
             context.use_capability(capability);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::{CertificateRole, LEAF_DAYS};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_net::NodeRole;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use time::OffsetDateTime;
@@ -48,7 +48,7 @@ impl Authority {
 
     /// Writes all files in a node's `tls/` directory.
     pub fn write(&self, directory: &Path, role: NodeRole, node: NodeUuid, namespaces: &[Namespace]) {
-        fs::create_dir_all(directory.join(layout::TLS_DIR)).expect("a folder");
+        fs::create_dir_all(directory.join(paths::TLS_DIR)).expect("a folder");
         let write = |name: &str, text: String| fs::write(directory.join(name), text).expect("a file");
         let holder = match role {
             NodeRole::Server => CertificateRole::Server,
@@ -59,12 +59,12 @@ impl Authority {
             NodeRole::Slave => certificate::namespace_uris(namespaces),
         };
         let uris = std::iter::once(certificate::holder_uri(self.cluster, holder, node)).chain(bound);
-        write(layout::TLS_CA, self.ca_pem.clone());
-        write(layout::TLS_CERT, self.sign(uris, IsCa::ExplicitNoCa, self.leaf_lifetime));
+        write(paths::TLS_CA, self.ca_pem.clone());
+        write(paths::TLS_CERT, self.sign(uris, IsCa::ExplicitNoCa, self.leaf_lifetime));
         if role == NodeRole::Server && self.has_issuers {
             let uri = certificate::holder_uri(self.cluster, CertificateRole::Issuer, node);
             let is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-            write(layout::TLS_ISSUER, self.sign([uri], is_ca, DAY * 1000));
+            write(paths::TLS_ISSUER, self.sign([uri], is_ca, DAY * 1000));
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, SlaveId};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{CertificateStatus, ControlReply, ControlRequest, RoleStatus, ServerLink};
 use dkc_cluster::meta::MemberChange;
 use dkc_cluster::wire::{Answer, CertifyOutcome, Kind};
@@ -381,15 +381,15 @@ fn a_signing_request_renews_the_same_identity_and_nothing_else() {
 
         // In the middle of a rotation, the server trusts both authorities and has an issuer of the new one.
         let server = &lab.servers[0];
-        let anchors = server.directory.join(layout::TLS_CA);
+        let anchors = server.directory.join(paths::TLS_CA);
         let old = std::fs::read_to_string(&anchors).expect("the old anchor");
         let next = tempfile::tempdir().expect("a directory");
         let mut authority = Authority::new();
         authority.cluster = tls.identity().cluster;
         authority.write(next.path(), NodeRole::Server, server.entry.node_uuid, &[]);
-        let new = std::fs::read_to_string(next.path().join(layout::TLS_CA)).expect("the new anchor");
+        let new = std::fs::read_to_string(next.path().join(paths::TLS_CA)).expect("the new anchor");
         std::fs::write(&anchors, old + &new).expect("written");
-        std::fs::copy(next.path().join(layout::TLS_ISSUER), server.directory.join(layout::TLS_ISSUER))
+        std::fs::copy(next.path().join(paths::TLS_ISSUER), server.directory.join(paths::TLS_ISSUER))
             .expect("copied");
         assert!(matches!(server.ask(&ControlRequest::ReloadCertificates), ControlReply::Ok));
         check(wanted.serialize_request(&key).expect("a request").der(), "different authorities").await;

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::ControlReply;
 use dkc_kv::Reply;
 
@@ -28,7 +28,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn data_of(server: &Server) -> PathBuf {
-    server.directory.join(layout::DATA_DIR)
+    server.directory.join(paths::DATA_DIR)
 }
 
 /// Copies the data of a stopped server.
@@ -89,7 +89,7 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
     lab.servers[2].start();
     is_refused(&mut lab.servers[2]);
     assert!(
-        fs::read_to_string(lab.servers[2].directory.join(layout::PUT_BACK))
+        fs::read_to_string(lab.servers[2].directory.join(paths::PUT_BACK))
             .expect("a mark")
             .contains(ROLLBACK_MESSAGE)
     );
@@ -127,7 +127,7 @@ fn a_clone_stops_and_its_original_keeps_serving() {
     wait_for("the clone ends", || clone.has_ended() == Some(78));
     assert!(clone.log().contains("this is a clone of server No.3 of c0"), "{}", clone.log());
     for peer in &lab.servers[..2] {
-        let lineage = fs::read_to_string(peer.directory.join(layout::LINEAGE)).expect("readable");
+        let lineage = fs::read_to_string(peer.directory.join(paths::LINEAGE)).expect("readable");
         assert!(!lineage.contains(" run 2 "), "the clone's run was recorded: {lineage}");
     }
     // A quorum now needs the original.
@@ -150,7 +150,7 @@ fn an_empty_data_directory_with_the_same_identity_is_refused() {
     // The systemd unit has this umask, and the operator reads the reason as another user.
     server.start_under(&["sh", "-c", "umask 077; exec \"$@\"", "sh"]);
     is_refused(server);
-    let mark = fs::metadata(server.directory.join(layout::PUT_BACK)).expect("a mark");
+    let mark = fs::metadata(server.directory.join(paths::PUT_BACK)).expect("a mark");
     assert_eq!(mark.permissions().mode() & 0o777, 0o644);
 }
 
@@ -196,7 +196,7 @@ fn a_damaged_lineage_file_is_refused() {
     let mut lab = Lab::bootstrapped(1, 1, |_| {});
     let server = &mut lab.servers[0];
     server.kill();
-    let path = server.directory.join(layout::LINEAGE);
+    let path = server.directory.join(paths::LINEAGE);
     let text = fs::read_to_string(&path).expect("readable");
     fs::write(&path, text.replacen("begins 4", "begins 5", 1)).expect("written");
     let (status, output) = server.dkcd(&["run"]);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dkc_base::ids::{Namespace, NodeAddress};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{ControlReply, ControlRequest, TokensView};
 use dkc_cluster::meta::{ENROLLED_ID_FIRST, NewToken, PAGE_SLAVES, TokenEnd, TokenView};
 use dkc_cluster::token::{JoinToken, Secret, SecretHash, TokenId};
@@ -36,7 +36,7 @@ fn namespace() -> Namespace {
 
 /// Issues a token in the cluster, and returns it.
 pub fn issue(lab: &Lab, change: impl Fn(&mut NewToken)) -> JoinToken {
-    let pem = fs::read(lab.servers[0].directory.join(layout::TLS_CA)).expect("a CA");
+    let pem = fs::read(lab.servers[0].directory.join(paths::TLS_CA)).expect("a CA");
     let anchors = certificates(&pem).expect("certificates");
     let mut token = JoinToken {
         cluster: lab.servers[0].meta().ring.cluster,
@@ -179,10 +179,10 @@ fn an_enrolled_slave_gets_the_tokens_namespaces_and_a_retry_gets_the_same_identi
     assert_eq!((again.node, again.slave), (enrolment.node, enrolment.slave));
 
     let directory = tempfile::TempDir::new().expect("a folder");
-    fs::create_dir(directory.path().join(layout::TLS_DIR)).expect("a folder");
+    fs::create_dir(directory.path().join(paths::TLS_DIR)).expect("a folder");
     let pair = key.serialize_pem() + &enrolment.chain;
-    fs::write(directory.path().join(layout::TLS_CERT), pair).expect("written");
-    fs::write(directory.path().join(layout::TLS_CA), first.anchors_pem).expect("written");
+    fs::write(directory.path().join(paths::TLS_CERT), pair).expect("written");
+    fs::write(directory.path().join(paths::TLS_CA), first.anchors_pem).expect("written");
     let identity = Identity { cluster: token.cluster, role: NodeRole::Slave, node: enrolment.node };
     let tls = Tls::load(directory.path(), identity).expect("its certificate");
     let server = &lab.servers[0];
@@ -226,7 +226,7 @@ fn a_server_that_cannot_sign_does_not_consume_a_token_use() {
     let lab = Lab::bootstrapped(1, 1, |_| {});
     lab.wait_for_leaders();
     let token = issue(&lab, |_| {});
-    let issuer = lab.servers[0].directory.join(layout::TLS_ISSUER);
+    let issuer = lab.servers[0].directory.join(paths::TLS_ISSUER);
     let away = issuer.with_extension("away");
     fs::rename(&issuer, &away).expect("moved");
     let output = refusal(&token, 0);
@@ -307,7 +307,7 @@ fn a_machine_joins_once_serves_without_the_token_and_a_lost_answer_costs_no_seco
         let metadata = fs::metadata(machine.directory().join(name)).expect("a file");
         std::os::unix::fs::PermissionsExt::mode(&metadata.permissions()) & 0o777
     };
-    assert_eq!((mode(layout::TLS_CERT), mode(layout::TLS_DIR), mode("")), (0o600, 0o700, 0o700));
+    assert_eq!((mode(paths::TLS_CERT), mode(paths::TLS_DIR), mode("")), (0o600, 0o700, 0o700));
 
     fs::remove_file(machine.folder.path().join("token")).expect("removed");
     assert_eq!(machine.join(&args).0, 0, "it is a slave already, whatever the token");
@@ -377,7 +377,7 @@ fn a_join_with_a_clock_that_is_years_off_reports_it_and_sends_no_token() {
     wait_for("the machine has its key", || machine.folder.path().join("slave.joining/join.key").exists());
     assert_eq!(token_at(&lab, token.id).uses_left, 1, "nothing was shown");
     fs::rename(folder.path().join("new"), &clock).expect("set");
-    wait_for("it joins once the clock is right", || machine.directory().join(layout::CONFIG).exists());
+    wait_for("it joins once the clock is right", || machine.directory().join(paths::CONFIG).exists());
     assert!(process.wait().expect("it ends").success());
 }
 
@@ -423,7 +423,7 @@ fn a_rolled_back_cluster_has_its_old_tokens_and_re_enrols_a_slave_with_its_ident
 fn fetch(lab: &Lab, with_curl: bool, path: &str) -> Vec<u8> {
     let server = &lab.servers[0];
     let (ca, at) =
-        (server.directory.join(layout::TLS_CA).display().to_string(), server.entry.address.to_string());
+        (server.directory.join(paths::TLS_CA).display().to_string(), server.entry.address.to_string());
     let port = server.entry.address.port;
     let line = if with_curl {
         format!(

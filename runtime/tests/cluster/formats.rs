@@ -14,7 +14,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid, TabletId};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedContent, ExportedRecord};
 use dkc_cluster::meta::{MemberChange, NewToken, TOKEN_USES_UNLIMITED};
 use dkc_cluster::token::{SecretHash, TokenId};
@@ -73,7 +73,7 @@ fn files(root: &Path, below: &Path) -> Vec<PathBuf> {
 
 /// Copies `data` without the trailing zeros of its files, which would take megabytes.
 pub fn keep(server: &Server, cluster: &str, to: &Path) {
-    let data = server.directory.join(layout::DATA_DIR);
+    let data = server.directory.join(paths::DATA_DIR);
     let mut lengths = String::new();
     for path in files(&data, Path::new("")) {
         let name = path.display().to_string();
@@ -86,7 +86,7 @@ pub fn keep(server: &Server, cluster: &str, to: &Path) {
         if used < bytes.len() {
             lengths.push_str(&format!("{name} {}\n", bytes.len()));
         }
-        let target = to.join(layout::DATA_DIR).join(&path);
+        let target = to.join(paths::DATA_DIR).join(&path);
         fs::create_dir_all(target.parent().expect("a folder")).expect("made");
         fs::write(target, &bytes[..used]).expect("written");
     }
@@ -98,10 +98,10 @@ pub fn keep(server: &Server, cluster: &str, to: &Path) {
 pub fn server_of(kept: &Path) -> Lab {
     let read = |name: &str| fs::read_to_string(kept.join(name)).expect("kept");
     let cluster = read(CLUSTER).trim().parse().expect("an id");
-    let node = read(layout::IDENTITY).trim().parse().expect("an id");
+    let node = read(paths::IDENTITY).trim().parse().expect("an id");
     let lab = Lab::of_one((cluster, node), ADDRESS, |_| {});
-    let data = lab.servers[0].directory.join(layout::DATA_DIR);
-    let from = kept.join(layout::DATA_DIR);
+    let data = lab.servers[0].directory.join(paths::DATA_DIR);
+    let from = kept.join(paths::DATA_DIR);
     for path in files(&from, Path::new("")) {
         let target = data.join(&path);
         fs::create_dir_all(target.parent().expect("a folder")).expect("made");
@@ -287,7 +287,7 @@ fn a_directory_of_each_earlier_format_starts_and_has_its_data() {
 fn a_directory_of_a_later_format_is_refused_and_left_unchanged() {
     let _address = reserve_address();
     let mut lab = server_of(&kept("node-3"));
-    let data = lab.servers[0].directory.join(layout::DATA_DIR);
+    let data = lab.servers[0].directory.join(paths::DATA_DIR);
     let mut check = |path: &Path, change: &dyn Fn(&mut Vec<u8>), want: &str| {
         let before = fs::read(path).expect("read");
         let mut later = before.clone();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use dkc_base::ids::{ClusterId, MemberNo, Namespace, NodeAddress, NodeId, NodeUuid, SlaveId};
 use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, PairCache, Parameters, Protocol, Role, ServerEntry, ServerRole,
-    SlaveRole, layout,
+    SlaveRole, paths,
 };
 use dkc_cluster::control::{
     ControlReply, ControlRequest, DataRequest, MetaView, NodeStatus, RoleStatus, ServerStatus,
@@ -99,7 +99,7 @@ impl Lab {
         self.authority.write(&directory, NodeRole::Server, entry.node_uuid, &[]);
         let config =
             config(self.cluster, entry, known, self.tablets, self.parameters.clone(), is_initial_member);
-        fs::write(directory.join(layout::CONFIG), config.to_yaml()).expect("the configuration is written");
+        fs::write(directory.join(paths::CONFIG), config.to_yaml()).expect("the configuration is written");
         let server = Server { directory, entry: entry.clone(), process: None };
         let (status, text) = server.dkcd(&["init", "--uuid", &entry.node_uuid.to_string()]);
         assert_eq!((status, text.trim()), (0, "made"));
@@ -125,7 +125,7 @@ impl Lab {
     pub fn twin_of(&self, at: usize) -> Server {
         let (original, directory) = (&self.servers[at], self.root.path().join("twin"));
         self.authority.write(&directory, NodeRole::Server, original.entry.node_uuid, &[]);
-        fs::copy(original.directory.join(layout::CONFIG), directory.join(layout::CONFIG)).expect("copied");
+        fs::copy(original.directory.join(paths::CONFIG), directory.join(paths::CONFIG)).expect("copied");
         let twin = Server { directory, entry: original.entry.clone(), process: None };
         twin.listen_at(&entry(0).address);
         twin
@@ -167,7 +167,7 @@ impl Lab {
         let listen = entry.address.to_string();
         let pair = Pair { cache, ..Pair::new(listen.clone(), protocol, namespace) };
         config.role = Role::Slave(SlaveRole { id: SlaveId(0), pairs: vec![pair] });
-        fs::write(directory.join(layout::CONFIG), config.to_yaml()).expect("the configuration is written");
+        fs::write(directory.join(paths::CONFIG), config.to_yaml()).expect("the configuration is written");
         let mut slave = Server { directory, entry, process: None };
         let (status, text) = slave.dkcd(&["init", "--uuid", &slave.entry.node_uuid.to_string()]);
         assert_eq!((status, text.trim()), (0, "made"));
@@ -399,7 +399,7 @@ impl Server {
     }
 
     pub fn socket(&self) -> PathBuf {
-        self.directory.join(layout::CONTROL_SOCKET)
+        self.directory.join(paths::CONTROL_SOCKET)
     }
 
     pub fn word(&self, word: &str) -> String {
@@ -436,7 +436,7 @@ impl Server {
     }
 
     pub fn rewrite(&self, change: impl FnOnce(&mut NodeConfig)) {
-        let path = self.directory.join(layout::CONFIG);
+        let path = self.directory.join(paths::CONFIG);
         let text = fs::read_to_string(&path).expect("a configuration");
         let mut config = NodeConfig::parse(&text, "node.yaml").expect("a good one");
         change(&mut config);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::config::{Pair, PairCache, PasswordHash, Protocol, Role, layout};
+use dkc_cluster::config::{Pair, PairCache, PasswordHash, Protocol, Role, paths};
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, RestartProgress};
 use dkc_cluster::layout::{LayoutRequest, Phase};
 use dkc_kv::{Command, Key, Read, Reply};
@@ -158,7 +158,7 @@ fn passwords_and_scans_hold_on_a_slave_that_mixes_the_names_of_twins_and_restart
         pairs.push(protected("wide-2"));
     });
     let program = std::fs::read_link(format!("/proc/{}/exe", slave.pid())).expect("it runs");
-    std::os::unix::fs::symlink(program, slave.directory.join(layout::PROGRAM_LINK)).expect("a link");
+    std::os::unix::fs::symlink(program, slave.directory.join(paths::PROGRAM_LINK)).expect("a link");
     assert_eq!(
         slave.try_ask(&ControlRequest::Restart),
         Some(ControlReply::Restart(RestartProgress::Restarting))

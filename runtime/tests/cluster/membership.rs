@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::meta::{LEAVE_TEXT, MemberChange, OperationId};
 use dkc_kv::Reply;
@@ -122,7 +122,7 @@ fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() 
     // A removed server records its removal and exits. After a restart it does not even bind its port, which
     // another server may need. If it starts with an older disk, it learns of its removal again.
     for server in &mut lab.servers[..2] {
-        let mark = server.directory.join(layout::REMOVED);
+        let mark = server.directory.join(paths::REMOVED);
         let ends_saying = |server: &mut Server, text: &str, times: usize| {
             wait_for("it ends", || server.has_ended() == Some(78));
             assert_eq!(server.log().matches(text).count(), times, "{}", server.log());

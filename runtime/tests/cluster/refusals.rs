@@ -3,7 +3,7 @@
 use std::fs;
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{ControlReply, ControlRequest, ROLL_CALL_MAX};
 
 use crate::lab::{Lab, Server};
@@ -22,9 +22,9 @@ fn another_nodes_directory_is_refused() {
     let other = "0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a11";
     check(server, &["init", "--uuid", other], 78, "the data belongs to node");
     check(server, &["init", "--uuid", &server.entry.node_uuid.to_string()], 0, "already there");
-    fs::write(server.directory.join(layout::IDENTITY), format!("{other}\n")).expect("written");
+    fs::write(server.directory.join(paths::IDENTITY), format!("{other}\n")).expect("written");
     check(server, &["run"], 78, "the data belongs to node 0b1e7c1c");
-    fs::remove_file(server.directory.join(layout::IDENTITY)).expect("removed");
+    fs::remove_file(server.directory.join(paths::IDENTITY)).expect("removed");
     check(server, &["run"], 78, "this directory has no data yet");
 }
 
@@ -32,7 +32,7 @@ fn another_nodes_directory_is_refused() {
 fn a_bad_configuration_is_refused_with_the_error_position() {
     let lab = Lab::new(3, 1, |_| {});
     let server = &lab.servers[0];
-    let path = server.directory.join(layout::CONFIG);
+    let path = server.directory.join(paths::CONFIG);
     let valid = fs::read_to_string(&path).expect("readable");
     check(server, &["check-config"], 0, "ok");
     fs::write(&path, valid.replace("\n  memory_bytes: 268435456", "\n  cache_bytes: 16777216"))
@@ -55,11 +55,8 @@ fn a_port_in_use_a_second_daemon_and_foreign_certificates_are_refused() {
     lab.servers[0].start();
     lab.servers[0].wait_until_responsive();
     check(&lab.servers[0], &["run"], 1, "this node is already running");
-    fs::copy(
-        lab.servers[0].directory.join(layout::TLS_CERT),
-        lab.servers[1].directory.join(layout::TLS_CERT),
-    )
-    .expect("copied");
+    fs::copy(lab.servers[0].directory.join(paths::TLS_CERT), lab.servers[1].directory.join(paths::TLS_CERT))
+        .expect("copied");
     check(&lab.servers[1], &["run"], 78, "the certificate in");
 }
 

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::net::TcpStream;
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::config::{LogFormat, NodeConfig, Parameters, ReadPolicy, Switch, layout};
+use dkc_cluster::config::{LogFormat, NodeConfig, Parameters, ReadPolicy, Switch, paths};
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
 use dkc_kv::{Command, Expiry, Key, Read as KeyRead, Reply, StoreMode, Write};
 
@@ -56,7 +56,7 @@ fn a_server_reloads_reloadable_parameters_and_refuses_the_rest() {
         other => panic!("{other:?}"),
     };
     refused("not reloaded: heartbeat_ms differ from what is in use and need a restart; nothing was changed");
-    std::fs::write(server.directory.join(layout::CONFIG), "version: 1\n").expect("written");
+    std::fs::write(server.directory.join(paths::CONFIG), "version: 1\n").expect("written");
     refused("node.yaml:1:1: missing field");
     let now = in_use(server);
     assert_eq!((now.heartbeat_ms, now.automerge), (75, Switch::Off));

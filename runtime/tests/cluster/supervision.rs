@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
@@ -34,8 +34,8 @@ fn a_supervised_daemon_is_restarted_and_stops_on_request() {
     let _end = Supervised(server);
     assert_eq!(server.dkcd(&["supervise"]), (0, String::new()));
     server.wait_until_responsive();
-    let first = pid(server, layout::DAEMON_LOCK);
-    assert_ne!(first, pid(server, layout::PID_FILE));
+    let first = pid(server, paths::DAEMON_LOCK);
+    assert_ne!(first, pid(server, paths::PID_FILE));
     let (status, text) = server.dkcd(&["supervise"]);
     assert!(status == 1 && text.contains("already running"), "{text}");
 
@@ -44,13 +44,13 @@ fn a_supervised_daemon_is_restarted_and_stops_on_request() {
     wait_for("another daemon runs", || {
         server.try_node_status().is_some_and(|status| status.pid as i32 != first)
     });
-    for lock in [layout::PID_FILE, layout::DAEMON_LOCK] {
+    for lock in [paths::PID_FILE, paths::DAEMON_LOCK] {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid(server, lock)), Signal::SIGSTOP)
             .expect("frozen");
     }
     assert_eq!(server.dkcd(&["stop"]), (0, String::new()), "frozen processes stop too");
     assert!(server.try_node_status().is_none(), "nothing answers any more");
-    let log = fs::read_to_string(server.directory.join(layout::LOG_FILE)).expect("a log file");
+    let log = fs::read_to_string(server.directory.join(paths::LOG_FILE)).expect("a log file");
     assert!(log.contains("the daemon ended with signal: 9") && log.trim_end().ends_with("stopped"), "{log}");
     assert_eq!(server.dkcd(&["stop"]), (0, String::new()), "stopping what does not run is no failure");
 }
@@ -84,7 +84,7 @@ fn wait_for_another(server: &Server, than: &[i32]) -> i32 {
     wait_for("another daemon runs", || {
         server.try_node_status().is_some_and(|status| !than.contains(&(status.pid as i32)))
     });
-    pid(server, layout::DAEMON_LOCK)
+    pid(server, paths::DAEMON_LOCK)
 }
 
 #[test]
@@ -96,26 +96,26 @@ fn a_node_recovers_from_a_killed_daemon_or_supervisor_and_stops_on_request() {
     let mut daemons = vec![wait_for_another(server, &[])];
     for round in 1..=2 {
         // Kill only the supervisor. Its daemon keeps serving until the next supervisor takes over.
-        kill(pid(server, layout::PID_FILE));
+        kill(pid(server, paths::PID_FILE));
         provoke_log_line(server);
         assert!(server.try_node_status().is_some_and(|status| daemons.contains(&(status.pid as i32))));
-        wait_until_unlocked(server, layout::PID_FILE);
+        wait_until_unlocked(server, paths::PID_FILE);
         assert_eq!(server.dkcd(&["supervise"]), (0, String::new()), "round {round}");
         daemons.push(wait_for_another(server, &daemons));
         // Kill only the daemon. The crash is counted for `status`.
         kill(daemons[daemons.len() - 1]);
         daemons.push(wait_for_another(server, &daemons));
-        let output = fs::read_to_string(server.directory.join(layout::RESTARTS)).expect("a count");
+        let output = fs::read_to_string(server.directory.join(paths::RESTARTS)).expect("a count");
         assert!(output.starts_with("1 signal: 9"), "{output}");
         // Kill both the supervisor and the daemon.
-        kill(pid(server, layout::PID_FILE));
-        wait_until_unlocked(server, layout::PID_FILE);
+        kill(pid(server, paths::PID_FILE));
+        wait_until_unlocked(server, paths::PID_FILE);
         kill(daemons[daemons.len() - 1]);
         assert_eq!(server.dkcd(&["supervise"]), (0, String::new()), "round {round}");
         daemons.push(wait_for_another(server, &daemons));
-        assert!(!server.directory.join(layout::RESTARTS).exists(), "a new supervisor counts anew");
+        assert!(!server.directory.join(paths::RESTARTS).exists(), "a new supervisor counts anew");
     }
-    kill(pid(server, layout::PID_FILE));
+    kill(pid(server, paths::PID_FILE));
     assert_eq!(server.dkcd(&["stop"]), (0, String::new()));
     assert!(server.try_node_status().is_none(), "an orphan is stopped as well");
 }
@@ -125,9 +125,9 @@ fn the_supervisor_gives_up_on_a_daemon_that_cannot_start_and_reports_the_reason(
     let lab = Lab::new(1, 1, |_| {});
     let server = &lab.servers[0];
     let _end = Supervised(server);
-    fs::remove_file(server.directory.join(layout::IDENTITY)).expect("removed");
+    fs::remove_file(server.directory.join(paths::IDENTITY)).expect("removed");
     assert_eq!(server.dkcd(&["supervise"]).0, 0);
-    let path = server.directory.join(layout::GAVE_UP);
+    let path = server.directory.join(paths::GAVE_UP);
     wait_for("the reason is written", || path.exists());
     let reason = fs::read_to_string(path).expect("readable");
     assert!(reason.contains("exit status: 78") && reason.contains("no data yet"), "{reason}");

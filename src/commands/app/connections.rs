@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, NodeAddress, SlaveId};
 use dkc_base::text::join;
-use dkc_cluster::config::{Pair, layout};
+use dkc_cluster::config::{Pair, paths};
 use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::ObservedState;
@@ -181,7 +181,7 @@ impl Connection {
                 host.run(Script::new("find the CA file", r#"test -e "$1""#, &arguments, STEP_LIMIT)).await?;
             // An old installation of the slave's certificate has no public copy.
             if found.status != 0 {
-                *path = format!("{dir}/{}", layout::TLS_CA);
+                *path = format!("{dir}/{}", paths::TLS_CA);
             }
         }
         let (address, ca_file, password) =

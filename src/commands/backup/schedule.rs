@@ -48,7 +48,7 @@ const RETRIES: u32 = 3;
 )]
 pub struct ScheduleArgs {
     #[command(subcommand)]
-    pub command: Option<Command>,
+    pub command: Option<ScheduleCommand>,
     #[command(flatten)]
     pub of: OptionalCluster,
     /// When: hourly, daily, weekly, or any OnCalendar of systemd
@@ -63,7 +63,7 @@ pub struct ScheduleArgs {
 }
 
 #[derive(Debug, clap::Subcommand)]
-pub enum Command {
+pub enum ScheduleCommand {
     /// List the schedules of this machine
     List {
         #[command(flatten)]
@@ -82,8 +82,8 @@ pub enum Command {
 impl ScheduleArgs {
     pub(crate) fn behaviour(&self) -> Behaviour {
         match self.command {
-            Some(Command::List { .. }) => Read(DryRun),
-            None | Some(Command::Remove { .. }) => Remote(DryRun),
+            Some(ScheduleCommand::List { .. }) => Read(DryRun),
+            None | Some(ScheduleCommand::Remove { .. }) => Remote(DryRun),
         }
     }
 }
@@ -101,8 +101,10 @@ fn parse_every(word: &str) -> Result<String, String> {
 
 pub(crate) async fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
     match &args.command {
-        Some(Command::List { units }) => list(session, &Units::from_arg(session, units)?),
-        Some(Command::Remove { of, units }) => remove(session, &Units::from_arg(session, units)?, &of.name),
+        Some(ScheduleCommand::List { units }) => list(session, &Units::from_arg(session, units)?),
+        Some(ScheduleCommand::Remove { of, units }) => {
+            remove(session, &Units::from_arg(session, units)?, &of.name)
+        }
         None => install_schedule(session, &args).await,
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName, NodeUuid};
-use dkc_cluster::config::{ServerEntry, layout};
+use dkc_cluster::config::{ServerEntry, paths};
 use dkc_net::{Identity, NodeRole, Tls};
 use dkc_router::{Router, RouterOptions};
 use futures::{StreamExt, TryStreamExt};
@@ -82,7 +82,7 @@ async fn start_idle_slave(
 fn issue_slave_certificate(authority: &Authority, cluster: ClusterId) -> Result<Arc<Tls>, String> {
     let node = NodeUuid(uuid::Uuid::new_v4());
     let issued = authority.issue(&subject(cluster, node)).map_err(|error| error.to_string())?;
-    let files = [(layout::TLS_CA, issued.anchors_pem), (layout::TLS_CERT, issued.node_pem)];
+    let files = [(paths::TLS_CA, issued.anchors_pem), (paths::TLS_CERT, issued.node_pem)];
     let directory = make_directory(&files).map_err(|error| error.to_string())?;
     Tls::load(&directory.0, Identity { cluster, role: NodeRole::Slave, node })
         .map_err(|error| error.to_string())

@@ -11,7 +11,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, NodeUuid, SlaveId};
-use dkc_cluster::config::{Pair, Protocol, layout};
+use dkc_cluster::config::{Pair, Protocol, paths};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
 use dkc_inventory::render;
@@ -69,9 +69,9 @@ impl OwnSlave {
         let config = config_text(&inventory, name, uuid, &listen)
             .ok_or_else(|| base_error().cause("its parameters are not valid").next("check"))?;
         let files = [
-            (layout::CONFIG, config),
-            (layout::TLS_CA, issued.anchors_pem),
-            (layout::TLS_CERT, issued.node_pem),
+            (paths::CONFIG, config),
+            (paths::TLS_CA, issued.anchors_pem),
+            (paths::TLS_CERT, issued.node_pem),
         ];
         let dir = make_directory(&files).map_err(|error| base_error().cause(error.to_string()))?;
         let process =
@@ -94,7 +94,7 @@ impl OwnSlave {
         let mut reason = vec!["it did not start".to_owned()];
         while retry.next_attempt().await.is_some() {
             if let Ok(Some(status)) = self.process.try_wait() {
-                let log = std::fs::read_to_string(self.dir.0.join(layout::LOG_FILE)).unwrap_or_default();
+                let log = std::fs::read_to_string(self.dir.0.join(paths::LOG_FILE)).unwrap_or_default();
                 let last_line = log.lines().last().unwrap_or_default();
                 return Err(vec![format!("it ended with {status}: {last_line}")]);
             }
@@ -174,7 +174,7 @@ pub(super) fn make_directory(files: &[(&str, String)]) -> io::Result<Directory> 
     let name = format!("dkc-bench-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
     let dir = Directory(std::env::temp_dir().join(name));
     DirBuilder::new().mode(0o700).create(&dir.0)?;
-    DirBuilder::new().mode(0o700).create(dir.0.join(layout::TLS_DIR))?;
+    DirBuilder::new().mode(0o700).create(dir.0.join(paths::TLS_DIR))?;
     for (name, text) in files {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(dir.0.join(name))?;
         file.write_all(text.as_bytes())?;
@@ -195,7 +195,7 @@ async fn spawn_daemon(dir: &Path, uuid: NodeUuid) -> io::Result<Child> {
     if !init_output.status.success() {
         return Err(io::Error::other(String::from_utf8_lossy(&init_output.stderr).trim().to_owned()));
     }
-    DirBuilder::new().mode(0o700).create(dir.join(layout::LOG_DIR))?;
-    let log = OpenOptions::new().append(true).create(true).mode(0o600).open(dir.join(layout::LOG_FILE))?;
+    DirBuilder::new().mode(0o700).create(dir.join(paths::LOG_DIR))?;
+    let log = OpenOptions::new().append(true).create(true).mode(0o600).open(dir.join(paths::LOG_FILE))?;
     dkcd(&["run"])?.stderr(log).spawn()
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
-use dkc_cluster::config::{Pair, Protocol as PairProtocol, layout};
+use dkc_cluster::config::{Pair, Protocol as PairProtocol, paths};
 use dkc_inventory::model::{self, Inventory, NodeName};
 use dkc_load::{LoadResult, Protocol, subprocess};
 
@@ -121,7 +121,7 @@ async fn run_next_to_slave(
     slave: &SlaveOnHost,
 ) -> Result<(String, LoadResult), CommandError> {
     let dir = model::node_dir(root, &NodeName::Slave(slave.cluster.clone(), slave.id));
-    let program = format!("{dir}/{}", layout::PROGRAM_LINK);
+    let program = format!("{dir}/{}", paths::PROGRAM_LINK);
     let load = args.load(slave.listen.clone(), Protocol::Memcache);
     let limit = if args.fill || args.remove { FILL_TIMEOUT } else { load.duration + TIMEOUT_MARGIN };
     let load = serde_json::to_string(&load).map_err(|error| CommandError::bug(error.to_string()))?;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use dkc_base::ordering::Order;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use nix::fcntl::{Flock, FlockArg};
 
 use super::outside::OutsideNodes;
@@ -141,7 +141,7 @@ impl PlaygroundDir {
         // Each local host has a directory of its own.
         let mut nodes: Vec<PathBuf> = subdirectories(self.dir.clone())
             .flat_map(subdirectories)
-            .filter(|dir| dir.join(layout::NODE_MARKER).is_file())
+            .filter(|dir| dir.join(paths::NODE_MARKER).is_file())
             .collect();
         nodes.order_by(|a, b| b.file_name().cmp(&a.file_name()));
         nodes
@@ -158,8 +158,8 @@ impl Drop for PlaygroundDir {
 }
 
 fn stop(dir: &Path) -> Result<(), PlaygroundDirError> {
-    let program = dir.join(layout::PROGRAM_LINK);
-    if !program.exists() || !dir.join(layout::PID_FILE).exists() {
+    let program = dir.join(paths::PROGRAM_LINK);
+    if !program.exists() || !dir.join(paths::PID_FILE).exists() {
         return Ok(());
     }
     let mut command = Command::new(&program);

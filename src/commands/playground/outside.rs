@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 
 use crate::hosts::observe::playground::data_dir;
@@ -41,7 +41,7 @@ impl OutsideNodes {
 
 /// Returns whether the directory holds this node, rather than nothing or another node of the same name.
 fn is_installed(inventory: &Inventory, node: &NodeName, dir: &Path) -> bool {
-    let marker = std::fs::read_to_string(dir.join(layout::NODE_MARKER)).unwrap_or_default();
+    let marker = std::fs::read_to_string(dir.join(paths::NODE_MARKER)).unwrap_or_default();
     inventory.uuid_of(node).is_some_and(|uuid| marker.lines().next() == Some(&uuid.to_string()))
 }
 
@@ -77,9 +77,9 @@ mod tests {
         }
         let (dir, left) = (other.join("c0-slave1"), vec!["c0-slave2 on far".to_owned()]);
         fs::create_dir(&dir).unwrap();
-        fs::write(dir.join(layout::NODE_MARKER), "another node\n").unwrap();
+        fs::write(dir.join(paths::NODE_MARKER), "another node\n").unwrap();
         assert!(OutsideNodes::of(&inventory, playground).to_stop.is_empty());
-        fs::write(dir.join(layout::NODE_MARKER), format!("{}\n", inventory.slaves[&SlaveId(1)].node_uuid))
+        fs::write(dir.join(paths::NODE_MARKER), format!("{}\n", inventory.slaves[&SlaveId(1)].node_uuid))
             .unwrap();
         assert_eq!(OutsideNodes::of(&inventory, playground), OutsideNodes { to_stop: vec![dir], left });
     }

@@ -29,7 +29,7 @@ impl Drop for Watcher {
 mod tests {
     use std::fs;
 
-    use dkc_cluster::config::layout;
+    use dkc_cluster::config::paths;
 
     use super::super::directory::PlaygroundDir;
     use super::*;
@@ -42,14 +42,14 @@ mod tests {
             let store = PlaygroundDir::make_in(&parent).unwrap();
             let node = store.data_dir().join("c0-0");
             fs::create_dir_all(node.join("run")).unwrap();
-            fs::write(node.join(layout::PID_FILE), "").unwrap();
-            fs::write(node.join(layout::CONFIG), "").unwrap();
-            std::os::unix::fs::symlink(program, node.join(layout::PROGRAM_LINK)).unwrap();
+            fs::write(node.join(paths::PID_FILE), "").unwrap();
+            fs::write(node.join(paths::CONFIG), "").unwrap();
+            std::os::unix::fs::symlink(program, node.join(paths::PROGRAM_LINK)).unwrap();
             drop(Watcher::start(store.dir()).unwrap());
-            assert!(node.join(layout::CONFIG).exists());
+            assert!(node.join(paths::CONFIG).exists());
             // Waiting closes the pipe.
             Watcher::start(store.dir()).unwrap().0.wait().unwrap();
-            assert_eq!((parent.exists(), node.join(layout::CONFIG).exists()), (is_left, false));
+            assert_eq!((parent.exists(), node.join(paths::CONFIG).exists()), (is_left, false));
         }
     }
 }

@@ -66,7 +66,7 @@ impl LocalHost {
         if let Some(ports) = &self.node_ports {
             return Box::pin(ports.control_stream(dir)).await;
         }
-        let socket = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);
+        let socket = PathBuf::from(dir).join(dkc_cluster::config::paths::CONTROL_SOCKET);
         UnixStream::connect(dkc_platform::unix_socket::ShortPath::of(&socket)?.path()).await
     }
 }

@@ -309,7 +309,7 @@ impl SshHost {
 
     /// Forwards a new private socket to the daemon's control socket, and opens one connection through it.
     async fn forward(&self, dir: &str) -> Result<UnixStream, HostError> {
-        let remote_socket = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);
+        let remote_socket = PathBuf::from(dir).join(dkc_cluster::config::paths::CONTROL_SOCKET);
         let name = format!("f{}", self.next_forward.fetch_add(1, Ordering::Relaxed));
         let local_socket = self.master.with_extension(name);
         let forward = self.session.request_port_forward(

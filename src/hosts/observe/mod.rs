@@ -24,7 +24,7 @@ use answers::Answers;
 use daemons::Daemons;
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::{Vocabulary, layout};
+use dkc_cluster::config::{Vocabulary, paths};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
@@ -241,7 +241,7 @@ async fn facts_of(
     daemons.query(&host, &mut facts).await;
     let own = fleet.inventory_id();
     for view in facts.nodes.values_mut() {
-        let present = view.files.get(layout::CONFIG);
+        let present = view.files.get(paths::CONFIG);
         let author = view.other_author.take().filter(|author| Some(&author.digest) == present);
         view.config_written_at = author.as_ref().map(|author| author.time.clone());
         view.other_author = author.filter(|author| author.inventory != own);
@@ -278,7 +278,7 @@ async fn replaced_config(
     node: &NodeName,
     digest: &str,
 ) -> Result<Option<String>, HostError> {
-    let path = format!("{root}/{}/.replaced-{node}/{digest}", layout::RECEIPTS_DIR);
+    let path = format!("{root}/{}/.replaced-{node}/{digest}", paths::RECEIPTS_DIR);
     let text =
         host.must(Script::new("the replaced file", READ_OPTIONAL, &[&path], PROBE_TIMEOUT)).await?.text();
     Ok((dkc_inventory::render::digest(&text) == digest).then_some(text))

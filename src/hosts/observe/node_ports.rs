@@ -5,7 +5,7 @@
 
 use dkc_base::ids::HostAddress;
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, NodeView, RunState, Silence};
 use dkc_platform::concurrent::join_all;
@@ -44,7 +44,7 @@ async fn view_of(inventory: &Inventory, host: &Host, node: &NodeName, daemons: &
         identity: inventory.uuid_of(node),
         has_run: true,
         is_wanted: true,
-        files: [(layout::CONFIG.to_owned(), DEPLOYED_UNSEEN.to_owned())].into(),
+        files: [(paths::CONFIG.to_owned(), DEPLOYED_UNSEEN.to_owned())].into(),
         ..NodeView::default()
     };
     let message = match host.control(&node.to_string()).await {

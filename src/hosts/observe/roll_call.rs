@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, NodeId};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{
     ControlReply, ControlRequest, ROLL_CALL_MAX, RoleStatus, RollCallAnswer, ServerStatus,
 };
@@ -110,7 +110,7 @@ fn view_of(
         identity: Some(status.node_uuid),
         has_run: true,
         is_wanted: true,
-        files: [(layout::CONFIG.to_owned(), config_digest)].into(),
+        files: [(paths::CONFIG.to_owned(), config_digest)].into(),
         certificate_days: Some(certificate_days),
         run: RunState::Running { pid: status.pid },
         status: Some(Box::new(status)),

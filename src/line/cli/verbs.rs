@@ -24,22 +24,22 @@ macro_rules! verbs {
     ($($(#[$attribute:meta])* $verb:ident($args:ty) => $run:path, $behaviour:expr, $exits:expr;)*) => {
         /// Every verb.
         #[derive(Debug, clap::Subcommand)]
-        pub enum Command {
+        pub enum Verb {
             $($(#[$attribute])* $verb($args),)*
         }
 
-        impl Command {
+        impl Verb {
             pub async fn run(self, session: &mut Session) -> Result<(), CommandError> {
                 session.store.forget_noted_hosts();
                 crate::execution::new_hosts::offer_logins_to_backups(session.store.clone());
                 match self {
-                    $(Command::$verb(args) => Box::pin($run(session, args)).await,)*
+                    $(Verb::$verb(args) => Box::pin($run(session, args)).await,)*
                 }
             }
 
             fn behaviour(&self) -> Behaviour {
                 match self {
-                    $(Command::$verb(args) => {
+                    $(Verb::$verb(args) => {
                         let behaviour_of: fn(&$args) -> Behaviour = $behaviour;
                         behaviour_of(args)
                     })*
@@ -152,7 +152,7 @@ verbs! {
     Generate(generate::Args) => run_generate, |_| Read(NoDryRun), &[];
 }
 
-impl Command {
+impl Verb {
     /// Returns the kind of change that the command makes.
     pub fn kind(&self) -> Effect {
         self.behaviour().effect()

@@ -198,7 +198,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::line::cli::Command;
+    use crate::line::cli::Verb;
 
     fn check(typed: &str, want: &str) {
         assert_eq!(line(&shlex::split(typed).unwrap()), want, "{typed}");
@@ -450,7 +450,7 @@ mod tests {
             let Ok(parsed) = crate::line::cli::parse_line(&words) else {
                 return Err(TestCaseError::reject("the line does not parse"));
             };
-            let Command::Data(args) = &parsed.command else { panic!("{words:?}") };
+            let Verb::Data(args) = &parsed.command else { panic!("{words:?}") };
             let Some(crate::commands::data::DataCommand::Set { given, .. }) = &args.command else { panic!("{words:?}") };
             prop_assert_eq!(given.value.as_deref(), Some(value.as_str()));
             let kept = line(&words);

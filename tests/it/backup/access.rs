@@ -7,7 +7,7 @@ use std::process::Command;
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
 use dkc_cluster::backup_node::NODE_DIR_VARIABLE;
 use dkc_cluster::certificate::{BACKUP_URI, Validity};
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 use dkc_cluster::control::ControlRequest;
 use dkc_cluster::feed::{ConsumerKind, ConsumerReport, FeedRequest, Order};
 use dkc_cluster::wire::{CertifyOutcome, Kind};
@@ -37,11 +37,11 @@ impl<'a> Node<'a> {
         loopback.ok(&format!("register pair --id 0 --listen 127.0.0.1:{}", free_port()));
         loopback.deploy();
         let dir = loopback.stage.state().join("node");
-        fs::create_dir_all(dir.join(layout::TLS_DIR)).unwrap();
-        for file in [layout::CONFIG, layout::TLS_CA, layout::TLS_CERT] {
+        fs::create_dir_all(dir.join(paths::TLS_DIR)).unwrap();
+        for file in [paths::CONFIG, paths::TLS_CA, paths::TLS_CERT] {
             fs::copy(loopback.dir("c0-slave0").join(file), dir.join(file)).unwrap();
         }
-        let config = NodeConfig::parse(&read(&dir, layout::CONFIG), layout::CONFIG).unwrap();
+        let config = NodeConfig::parse(&read(&dir, paths::CONFIG), paths::CONFIG).unwrap();
         let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
         Node { loopback, dir, identity, server: Target::from(&config.servers[0]) }
     }
@@ -58,7 +58,7 @@ impl<'a> Node<'a> {
         let issuer = rcgen::Issuer::from_ca_cert_pem(&read(&authority, "ca.pem"), key).unwrap();
         let key = rcgen::KeyPair::generate().unwrap();
         let leaf = self.granting_params().signed_by(&key, &issuer).unwrap();
-        fs::write(self.dir.join(layout::TLS_CERT), key.serialize_pem() + &leaf.pem()).unwrap();
+        fs::write(self.dir.join(paths::TLS_CERT), key.serialize_pem() + &leaf.pem()).unwrap();
     }
 
     async fn connect(&self) -> Client {
@@ -72,7 +72,7 @@ impl<'a> Node<'a> {
         let reply =
             client.request(Kind::Certify, GroupId::META, &key.request().unwrap(), LIMIT).await.unwrap();
         let Ok(CertifyOutcome::Chain(chain)) = CertifyOutcome::decode(&reply.body) else { panic!("refused") };
-        fs::write(self.dir.join(layout::TLS_CERT), key.with_chain(&chain)).unwrap();
+        fs::write(self.dir.join(paths::TLS_CERT), key.with_chain(&chain)).unwrap();
     }
 
     fn command(&self, line: &str) -> Command {

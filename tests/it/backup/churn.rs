@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dkc_cluster::config::layout::{LOG_FILE, STATE_DIR};
+use dkc_cluster::config::paths::{LOG_FILE, STATE_DIR};
 use dkc_storage::{ReclaimOutcome, Storage, StorageOptions};
 
 use super::client::{Answer, Client, words};

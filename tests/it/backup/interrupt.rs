@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dkc_cluster::config::layout::CONTROL_SOCKET;
+use dkc_cluster::config::paths::CONTROL_SOCKET;
 
 use crate::loopback::Loopback;
 use crate::support::wait_for;

@@ -4,7 +4,7 @@
 //! setting in which the inventory still equals the base belongs to the other operator. One that the inventory
 //! has changed is its own, and deploying it undoes nothing.
 
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 use serde_yaml::Value;
 
 /// The field that identifies a pair.
@@ -19,7 +19,7 @@ pub(super) fn with_own_changes(
     let [base, written, wanted] = [base, written, wanted].map(|file| Some(file.to_value()));
     let text =
         serde_yaml::to_string(&merge_values(base.as_ref(), written.as_ref(), wanted.as_ref())?).ok()?;
-    NodeConfig::parse(&text, layout::CONFIG).ok()
+    NodeConfig::parse(&text, paths::CONFIG).ok()
 }
 
 /// Merges maps by key and pairs by their listen address. `None` stands for an absent value.

@@ -10,7 +10,7 @@ use crate::files::yaml::parse_bool;
 use crate::wanted::backup_node::{
     OFF, default_settings, parse_interval, parse_optional_interval, spell_interval,
 };
-use crate::words::document::Document;
+use crate::wording::document::Document;
 
 /// The `backup` section of a cluster description.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use super::{QUOTAS, backup_fields};
 use crate::edit::{EditError, known_cluster, remove_initial_limits};
 use crate::wanted::fitted;
 use crate::wanted::model::{Cluster, Host, Inventory, this_machine};
-use crate::words::document::Document;
+use crate::wording::document::Document;
 
 type Fields = Vec<(String, Document)>;
 

@@ -29,8 +29,8 @@ use serde::{Deserialize, Deserializer};
 use crate::edit::MisnamedQuota;
 use crate::files::yaml::{Expand, Source, Tree, YamlError, parse_bool};
 use crate::wanted::model::Overrides;
-use crate::words::error_ids;
-use crate::words::problem::{Problem, ProblemKind};
+use crate::wording::error_ids;
+use crate::wording::problem::{Problem, ProblemKind};
 
 /// The largest description, in bytes.
 pub const SPEC_MAX_BYTES: usize = 4 << 20;

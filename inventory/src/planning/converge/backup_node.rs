@@ -16,7 +16,7 @@ use crate::planning::steps::{Phase, Steps};
 use crate::planning::{ClusterAction, Danger, Plan, PlanRefusals, RecordedFact, Refusal};
 use crate::wanted::backup_node::BackupNode;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// Plans the steps after which the node of `record` runs with its settings, and earlier nodes are gone.
 pub fn enable_backup_node(

@@ -21,8 +21,8 @@ use uuid::Uuid;
 use crate::facts::ring_facts::RingFacts;
 use crate::planning::{Endpoint, Plan, Refusal};
 use crate::wanted::model::NodeName;
-use crate::words::error_ids;
-use crate::words::problem::ProblemKind;
+use crate::wording::error_ids;
+use crate::wording::problem::ProblemKind;
 
 /// A request for leave to stop some servers of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

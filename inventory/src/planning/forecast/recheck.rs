@@ -21,8 +21,8 @@ use crate::planning::header::endpoints_among;
 use crate::planning::steps::facts;
 use crate::planning::{Plan, PlanRefusals, Refusal, Step};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
-use crate::words::problem::ProblemKind;
+use crate::wording::error_ids;
+use crate::wording::problem::ProblemKind;
 
 pub(super) const REPEATED_RULES: [Rule; 2] = [Rule::Identity, Rule::Availability];
 

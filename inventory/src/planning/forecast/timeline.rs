@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, Namespace, NodeId};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::ClusterRole;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions};
@@ -177,7 +177,7 @@ impl Forecast<'_> {
                 self.cluster(name).install(node);
             }
             Effect::Configures(text) => {
-                let config = node.is_server().then(|| NodeConfig::parse(text, layout::CONFIG).ok()).flatten();
+                let config = node.is_server().then(|| NodeConfig::parse(text, paths::CONFIG).ok()).flatten();
                 self.cluster(name).written.extend(config.map(|config| (node.clone(), config)));
             }
             Effect::Reloads => self.cluster(name).read_config(node),
@@ -331,7 +331,7 @@ impl PredictedCluster {
             let view = observed.node(node)?;
             let in_use = view.status.as_ref().and_then(|status| status.config_in_use.as_ref());
             let text = view.config_text.as_ref().filter(|text| node.is_server() && in_use != Some(*text))?;
-            Some((node.clone(), NodeConfig::parse(text, layout::CONFIG).ok()?))
+            Some((node.clone(), NodeConfig::parse(text, paths::CONFIG).ok()?))
         };
         let written = situation.nodes.keys().filter_map(unread).gather();
         PredictedCluster {

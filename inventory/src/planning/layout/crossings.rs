@@ -11,8 +11,8 @@ use crate::facts::enrolled;
 use crate::facts::ring_facts::{RingFacts, amount};
 use crate::planning::Refusal;
 use crate::wanted::model::NodeName;
-use crate::words::duration::duration;
-use crate::words::error_ids;
+use crate::wording::duration::duration;
+use crate::wording::error_ids;
 
 /// Returns the plan's lines about the application's commands, and adds the reasons to refuse.
 pub(super) fn judge(

@@ -15,8 +15,8 @@ use crate::facts::situation::{DiskSpace, KEY_OVERHEAD_BYTES};
 use crate::planning::Refusal;
 use crate::planning::grants::may_have_slaves;
 use crate::wanted::twins::MovedNamespace;
-use crate::words::error_ids;
-use crate::words::remedy::{Advice, Remedy};
+use crate::wording::error_ids;
+use crate::wording::remedy::{Advice, Remedy};
 
 fn refusal(message: String, advice: String) -> Refusal {
     Refusal::new(error_ids::LAYOUT, message).advise([advice])

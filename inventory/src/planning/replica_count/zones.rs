@@ -22,7 +22,7 @@ use crate::facts::zones::{
 use crate::planning::forecast::Draft;
 use crate::planning::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 impl ReplicaChange<'_> {
     /// Plans the change of zones and the change of the number of replicas, each with its own merge. Returns

@@ -11,7 +11,7 @@ use super::UpgradeTarget;
 use crate::facts::observed::HostFacts;
 use crate::planning::steps::ObservedNode;
 use crate::planning::{PlanRefusals, Refusal};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The program that a node should run after the upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::planning::Refusal;
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 pub(super) fn all_refusals(
     inventory: &Inventory,

@@ -6,7 +6,7 @@ use super::{ShowOutput, field};
 use crate::edit::{EditError, known_cluster, remove_initial_limits};
 use crate::wanted::fitted;
 use crate::wanted::model::{Cluster, Inventory, Server};
-use crate::words::document::Document;
+use crate::wording::document::Document;
 
 /// Selects the clusters that match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

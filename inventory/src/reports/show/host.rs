@@ -6,7 +6,7 @@ use dkc_base::text::join;
 use super::{ShowOutput, field, flow_list};
 use crate::edit::{EditError, check_hosts_known};
 use crate::wanted::model::{DEFAULT_SSH_PORT, Host, Inventory};
-use crate::words::document::Document;
+use crate::wording::document::Document;
 
 /// Selects the hosts that match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

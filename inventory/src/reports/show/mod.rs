@@ -13,7 +13,7 @@ pub use config::{check_config, list_configs};
 pub use host::{HostFilter, list_hosts, show_hosts};
 pub use slave::{PairFilter, SlaveFilter, list_pairs, list_slaves, show_pairs, show_slaves};
 
-use crate::words::document::Document;
+use crate::wording::document::Document;
 
 /// The result of `show`.
 #[derive(Debug, Clone, PartialEq)]

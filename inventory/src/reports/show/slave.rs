@@ -12,7 +12,7 @@ use crate::edit::{
 };
 use crate::files::spec::backup_fields;
 use crate::wanted::model::{Inventory, Slave, this_machine};
-use crate::words::document::Document;
+use crate::wording::document::Document;
 
 /// Selects the slaves that match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

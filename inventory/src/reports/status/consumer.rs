@@ -5,8 +5,8 @@
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerStatus, LAG_WARNING_MS, RestoreWindow};
 
 use crate::edit::counted;
-use crate::words::calendar::to_the_millisecond;
-use crate::words::duration::duration;
+use crate::wording::calendar::to_the_millisecond;
+use crate::wording::duration::duration;
 
 /// Describes a lag. `None` stands for a follower without a complete copy.
 pub(super) fn lag_text(lag_ms: Option<u64>) -> String {

@@ -18,7 +18,7 @@ pub use ring_report::{OperationReport, RingReport};
 pub use slave::SlaveReport;
 
 pub use crate::reports::condition::{State, state_of};
-pub use crate::words::duration::duration;
+pub use crate::wording::duration::duration;
 
 fn is_zero(count: &u64) -> bool {
     *count == 0

@@ -10,7 +10,7 @@ use crate::facts::ring_facts::RingFacts;
 use crate::reports::condition::{NodeCondition, State};
 use crate::reports::troubles::{Problem, Severity, link_problem};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::duration::duration;
+use crate::wording::duration::duration;
 
 /// The status of one registered slave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

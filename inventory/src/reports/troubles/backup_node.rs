@@ -5,7 +5,7 @@ use dkc_cluster::backup_node::{Findings, Report};
 
 use super::{DiagnosisContext, Kind, Problem, Severity};
 use crate::wanted::model::NodeName;
-use crate::words::duration::duration;
+use crate::wording::duration::duration;
 
 /// A backup may be late by one interval, but at least by this time, because it waits for a running test.
 const GRACE_MIN_S: u64 = 6 * 3_600;

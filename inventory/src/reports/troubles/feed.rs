@@ -6,7 +6,7 @@ use dkc_cluster::feed::{
 use dkc_cluster::promotion::OrderStage;
 
 use super::{DiagnosisContext, Kind, Problem, Severity};
-use crate::words::duration::duration;
+use crate::wording::duration::duration;
 
 pub(super) fn feed_problems(context: &DiagnosisContext<'_>) -> Vec<Problem> {
     let Some(ring) = &context.ring else { return Vec::new() };

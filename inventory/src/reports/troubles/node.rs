@@ -1,7 +1,7 @@
 //! Detects the problems that servers and slaves have in common, on hosts that answer, and chooses the command
 //! that fixes each problem.
 
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 
 use super::{DiagnosisContext, Kind, Problem, Severity};
 use crate::deployment::render;
@@ -11,7 +11,7 @@ use crate::facts::hidden::{BlankDirectory, HiddenNode};
 use crate::facts::observed::{Failure, HostFacts, NodeView, ObservedState, RunState};
 use crate::planning::{CERTIFICATE_RENEW_DAYS, startable_majority};
 use crate::wanted::model::NodeName;
-use crate::words::duration::duration;
+use crate::wording::duration::duration;
 
 /// For this many seconds after an unexpected restart, a node is considered likely to crash again.
 pub const RESTARTED_LATELY_S: u64 = 120;
@@ -98,7 +98,7 @@ fn lost_data_command(context: &DiagnosisContext<'_>, node: &NodeName) -> String 
 
 /// Returns whether the node's directory is readable and has an identity, but no `node.yaml`.
 fn lacks_configuration(view: &NodeView) -> bool {
-    view.identity.is_some() && !view.files.contains_key(layout::CONFIG)
+    view.identity.is_some() && !view.files.contains_key(paths::CONFIG)
 }
 
 /// Returns a message if the node's certificate is missing or has expired.
@@ -113,7 +113,7 @@ fn certificate_message(view: &NodeView) -> Option<String> {
 /// Describes how a `node.yaml` that was changed by hand affects the next start. Returns `None` if dkc wrote
 /// the file, or if its deployed digest is unknown.
 fn changed_configuration(context: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> Option<String> {
-    let (present, deployed) = (view.files.get(layout::CONFIG)?, context.inventory.deployed_of(node)?);
+    let (present, deployed) = (view.files.get(paths::CONFIG)?, context.inventory.deployed_of(node)?);
     if present == deployed
         || deployed == DEPLOYED_UNSEEN
         || view.other_author.is_some()
@@ -123,8 +123,8 @@ fn changed_configuration(context: &DiagnosisContext<'_>, node: &NodeName, view: 
         return None;
     }
     let text = view.config_text.as_deref()?;
-    Some(match NodeConfig::parse(text, layout::CONFIG) {
-        Ok(_) => format!("its {} was changed by hand: the next start uses the change", layout::CONFIG),
+    Some(match NodeConfig::parse(text, paths::CONFIG) {
+        Ok(_) => format!("its {} was changed by hand: the next start uses the change", paths::CONFIG),
         Err(error) => format!("would not start again: {error}"),
     })
 }
@@ -204,7 +204,7 @@ fn missing_data(context: &DiagnosisContext<'_>, node: &NodeName) -> NodeProblem 
 /// Diagnoses a node that cannot start because its configuration or its certificate is unusable.
 fn unusable_files(node: &NodeName, view: &NodeView) -> Option<NodeProblem> {
     if lacks_configuration(view) {
-        let text = format!("does not run: its {} is gone", layout::CONFIG);
+        let text = format!("does not run: its {} is gone", paths::CONFIG);
         return Some(NodeProblem::new(Kind::ChangedConfiguration, text, rewrite_command(node)));
     }
     Some(NodeProblem::new(
@@ -253,7 +253,7 @@ pub(super) fn running_problems(
     use Severity::{Notice, Weak};
     let mut found = Vec::new();
     if lacks_configuration(view) {
-        let text = format!("its {} is gone: it would not start again", layout::CONFIG);
+        let text = format!("its {} is gone: it would not start again", paths::CONFIG);
         found.push((Notice, NodeProblem::new(Kind::ChangedConfiguration, text, rewrite_command(node))));
     }
     let changed = changed_configuration(context, node, view);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Kind;
 use crate::wanted::model::NodeName;
-use crate::words::duration::duration;
+use crate::wording::duration::duration;
 
 /// A problem's effect on applications. The worst severity sorts first.
 #[derive(

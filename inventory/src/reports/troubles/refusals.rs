@@ -7,7 +7,7 @@ use dkc_cluster::control::Figures;
 
 use super::{DiagnosisContext, Kind, Problem, Severity};
 use crate::wanted::model::{Inventory, NodeName};
-use crate::words::duration::duration;
+use crate::wording::duration::duration;
 
 /// A refusal is reported for this long.
 const REPORTED_S: u64 = 24 * 3_600;

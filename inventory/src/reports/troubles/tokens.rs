@@ -6,7 +6,7 @@ use dkc_cluster::meta::TokenView;
 
 use super::{DiagnosisContext, Kind, Problem, Severity};
 use crate::facts::enrolled::tokens;
-use crate::words::duration::duration;
+use crate::wording::duration::duration;
 
 /// A token is reported for this long before it expires, but at most for the last quarter of its life.
 const NOTICE_MS: u64 = 30 * 24 * 3_600_000;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeId};
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 use dkc_cluster::control::StateSize;
 use dkc_cluster::meta::{InitialMember, MemberChange, MergeStep, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{Node, RingMap, SLOTS, ServiceState, TabletPlace, spread_voters_of_meta};
@@ -233,7 +233,7 @@ impl World {
                     view.has_run = true;
                 }
                 let text = view.config_text.clone().unwrap();
-                let config = NodeConfig::parse(&text, layout::CONFIG).unwrap();
+                let config = NodeConfig::parse(&text, paths::CONFIG).unwrap();
                 self.configs.insert(node.clone(), text);
                 self.quotas.insert(node, config.parameters.quotas().unwrap().into_values().next());
             }
@@ -261,7 +261,7 @@ impl World {
         let servers = self.inventory.servers_of(&name());
         // A server that has left the inventory may still run with its old configuration.
         let first = &self.configs[self.running.keys().find(|node| servers.contains(node)).unwrap()];
-        let nodes = NodeConfig::parse(first, layout::CONFIG)
+        let nodes = NodeConfig::parse(first, paths::CONFIG)
             .unwrap()
             .servers
             .iter()

@@ -1,4 +1,4 @@
-//! Defines `node.yaml`, the configuration file of one node, and the layout of the node's directory.
+//! Defines `node.yaml`, the configuration file of one node, and the paths in the node's directory.
 //!
 //! The shell generates the file from the inventory, and the daemon reads it. A generated file lists every
 //! parameter with its value, and contains no secrets.
@@ -171,7 +171,7 @@ impl From<&Node> for ServerEntry {
 /// Unless stated otherwise, paths are relative to the node's directory. That is `<root>/<cluster>-<no>` for a
 /// server and `<root>/<cluster>-slave<id>` for a slave. Programs are installed as `<root>/bin/<first 16 hex
 /// digits of sha256>/dkc`, and `<node dir>/dkcd` links to the one in use.
-pub mod layout {
+pub mod paths {
     /// The file that marks a node's directory. It contains one line with the node's UUID.
     pub const NODE_MARKER: &str = ".dkc-node";
     /// The directory in the root that has one subdirectory for each program that a node on this host uses.

@@ -61,7 +61,7 @@ pub(super) mod tag {
 pub enum BadBody {
     /// The body violates its layout.
     #[error("bad {what}: {rule}")]
-    Layout {
+    Malformed {
         /// The kind of body.
         what: &'static str,
         /// The rule that it breaks.
@@ -76,11 +76,11 @@ pub enum BadBody {
 }
 
 fn require_bytes(body: &Bytes, bytes: usize, what: &'static str) -> Result<(), BadBody> {
-    if body.len() < bytes { Err(BadBody::Layout { what, rule: "ends too early" }) } else { Ok(()) }
+    if body.len() < bytes { Err(BadBody::Malformed { what, rule: "ends too early" }) } else { Ok(()) }
 }
 
 fn require_end(body: &Bytes, what: &'static str) -> Result<(), BadBody> {
-    if body.is_empty() { Ok(()) } else { Err(BadBody::Layout { what, rule: "nothing may follow" }) }
+    if body.is_empty() { Ok(()) } else { Err(BadBody::Malformed { what, rule: "nothing may follow" }) }
 }
 
 impl Request {
@@ -130,7 +130,7 @@ impl Request {
         let (session, sequence, answered_below) = (body.get_u64(), body.get_u64(), body.get_u64());
         let flags = body.get_u8();
         if flags & !(IS_RETRY | REPLY_IS_BOUNDED | IS_TRACKED) != 0 {
-            return Err(BadBody::Layout {
+            return Err(BadBody::Malformed {
                 what: "request",
                 rule: "a flag is set that this release does not know",
             });
@@ -201,7 +201,7 @@ impl Witnessed {
         let witnesses = (0..count).map(|_| NodeId(body.get_u64())).collect();
         let number = body.get_u8();
         let kind = [Kind::Request, Kind::Reads].into_iter().find(|kind| *kind as u8 == number);
-        let kind = kind.ok_or(BadBody::Layout { what, rule: "it holds a request or reads" })?;
+        let kind = kind.ok_or(BadBody::Malformed { what, rule: "it holds a request or reads" })?;
         Ok(Witnessed { term, witnesses, kind, body })
     }
 }
@@ -220,7 +220,7 @@ impl AfterWrite {
         require_bytes(&body, 17, what)?;
         let (write, number) = (WriteId { session: body.get_u64(), sequence: body.get_u64() }, body.get_u8());
         let kind = [Kind::Reads, Kind::Witnessed].into_iter().find(|kind| *kind as u8 == number);
-        Ok(AfterWrite { write, kind: kind.ok_or(BadBody::Layout { what, rule: "it holds reads" })?, body })
+        Ok(AfterWrite { write, kind: kind.ok_or(BadBody::Malformed { what, rule: "it holds reads" })?, body })
     }
 }
 
@@ -268,18 +268,18 @@ impl Reads {
         let are_tracked = match body.get_u8() {
             0 => false,
             1 => true,
-            _ => return Err(BadBody::Layout { what, rule: "the tracked flag is 0/1" }),
+            _ => return Err(BadBody::Malformed { what, rule: "the tracked flag is 0/1" }),
         };
         let mut commands = Vec::with_capacity(UNORDERED_READS_MAX);
         while !body.is_empty() {
             let command = codec::decode_command(&take_part(&mut body, what)?)?;
             if !matches!(command, Command::Read(_)) || commands.len() == READS_MAX {
-                return Err(BadBody::Layout { what, rule: "32 reads at most, and nothing else" });
+                return Err(BadBody::Malformed { what, rule: "32 reads at most, and nothing else" });
             }
             commands.push(command);
         }
         if commands.is_empty() {
-            return Err(BadBody::Layout { what, rule: "at least one" });
+            return Err(BadBody::Malformed { what, rule: "at least one" });
         }
         Ok(Reads { epoch, timeout_ms, are_tracked, commands })
     }
@@ -313,7 +313,7 @@ impl Run {
         let is_retry = match body.get_u8() {
             0 => false,
             1 => true,
-            _ => return Err(BadBody::Layout { what, rule: "the retry mark is 0 or 1" }),
+            _ => return Err(BadBody::Malformed { what, rule: "the retry mark is 0 or 1" }),
         };
         let timeout_ms = body.get_u32();
         let mut writes = Vec::with_capacity(count_writes(&body));
@@ -322,7 +322,7 @@ impl Run {
             let sequence = body.get_u64();
             match codec::decode_command(&take_part(&mut body, what)?)? {
                 Command::Write(write) if writes.len() < RUN_MAX => writes.push((sequence, write)),
-                _ => return Err(BadBody::Layout { what, rule: "128 writes at most, and nothing else" }),
+                _ => return Err(BadBody::Malformed { what, rule: "128 writes at most, and nothing else" }),
             }
         }
         Ok(Run { epoch, session, answered_below, is_retry, timeout_ms, writes })
@@ -385,7 +385,7 @@ impl Progress {
         [Progress::NotLeading, Progress::Replicating, Progress::Executing]
             .into_iter()
             .find(|progress| progress.encode() == body)
-            .ok_or(BadBody::Layout { what: "progress", rule: "it is one byte from 0 to 2" })
+            .ok_or(BadBody::Malformed { what: "progress", rule: "it is one byte from 0 to 2" })
     }
 }
 
@@ -461,7 +461,7 @@ impl Answer {
                 require_bytes(&body, 8, what)?;
                 Answer::TooLarge { bytes: usize::try_from(body.get_u64()).unwrap_or(usize::MAX) }
             }
-            _ => return Err(BadBody::Layout { what, rule: "the tag is unknown" }),
+            _ => return Err(BadBody::Malformed { what, rule: "the tag is unknown" }),
         };
         require_end(&body, what)?;
         Ok(answer)
@@ -469,8 +469,8 @@ impl Answer {
 }
 
 fn text(body: &Bytes) -> Result<String, BadBody> {
-    let text =
-        std::str::from_utf8(body).map_err(|_| BadBody::Layout { what: "answer", rule: "text is UTF-8" })?;
+    let text = std::str::from_utf8(body)
+        .map_err(|_| BadBody::Malformed { what: "answer", rule: "text is UTF-8" })?;
     Ok(text.to_owned())
 }
 
@@ -526,7 +526,10 @@ pub fn decode_ring_difference(body: &[u8]) -> Result<RingDifference, BadBody> {
 pub fn decode_ring(body: &[u8]) -> Result<RingMap, BadBody> {
     let ring: RingMap = decode_versioned("ring map", body)?;
     if !ring.covers_every_slot_once() {
-        return Err(BadBody::Layout { what: "ring map", rule: "the tablets do not cover every slot once" });
+        return Err(BadBody::Malformed {
+            what: "ring map",
+            rule: "the tablets do not cover every slot once",
+        });
     }
     Ok(ring)
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::CertificateRole;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_platform::durable_file::if_exists;
 use rcgen::{Issuer, KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
@@ -61,7 +61,7 @@ pub(super) struct LeafIssuer {
 impl LeafIssuer {
     /// Reads `tls/issuer.pem` and checks that it belongs to `server`.
     pub(crate) fn open(directory: &Path, server: Identity) -> Result<LeafIssuer, CertificateError> {
-        let path = directory.join(layout::TLS_ISSUER);
+        let path = directory.join(paths::TLS_ISSUER);
         let text = if_exists(std::fs::read_to_string(&path))
             .map_err(|source| CertificateError::File { path: path.clone(), source })?;
         let Some(text) = text else { return Err(CertificateError::NoIssuer(path)) };

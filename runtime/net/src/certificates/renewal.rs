@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
 use dkc_cluster::certificate::shown;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::wire::{CertifyOutcome, Kind};
 use dkc_platform::clock;
 use dkc_platform::durable_file::{self, PRIVATE_MODE};
@@ -103,7 +103,7 @@ impl Certificates {
     /// Installs the key and the chain, unless peers would refuse them or they expire before the current
     /// certificate. An earlier expiry is accepted if the current certificate is not valid yet.
     fn install_key_and_chain(&self, key: &NewKey, chain: &str) -> Result<(), CertificateError> {
-        let path = self.directory.join(layout::TLS_CERT);
+        let path = self.directory.join(paths::TLS_CERT);
         let bad = |why: String| TlsError::Content { path: path.clone(), why };
         let renewed = self.tls.check_own(&certificates(chain.as_bytes()).map_err(bad)?)?;
         let now_s = clock::certificate_now_s();
@@ -119,14 +119,14 @@ impl Certificates {
         self.write_public_chain(chain);
         tracing::info!(serial = renewed.serial, until_s = renewed.validity.until_s, "certificate renewed");
         // Remove the separate key file of an earlier release, if there is one.
-        let _ = std::fs::remove_file(self.directory.join(layout::TLS_KEY));
+        let _ = std::fs::remove_file(self.directory.join(paths::TLS_KEY));
         Ok(())
     }
 
     /// Writes a world-readable copy of the chain without the key, for users who may not read keys. Nothing
     /// depends on the copy, so a failure is only logged.
     fn write_public_chain(&self, chain: &str) {
-        let path = self.directory.join(layout::TLS_CERT_SHOWN);
+        let path = self.directory.join(paths::TLS_CERT_SHOWN);
         if let Err(error) = durable_file::replace_public(&path, shown(chain).as_bytes()) {
             tracing::warn!(%error, path = %path.display(), "certificate not shown");
         }

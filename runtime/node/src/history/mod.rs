@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{ControlReply, ControlRequest, Latency, RoleStatus, SAMPLE_S, Sample};
 use dkc_platform::task::spawn_blocking;
 use dkc_platform::{activity, clock, worker};
@@ -47,7 +47,7 @@ impl History {
         let program = crate::versions::running(None).digest.map(|digest| format!(" with program {digest}"));
         activity::happened(format!("started{}", program.unwrap_or_default()));
         Arc::new(History {
-            directory: directory.join(layout::DATA_DIR),
+            directory: directory.join(paths::DATA_DIR),
             node,
             last: Totals::now(0, Latency::default()).into(),
         })

@@ -51,7 +51,7 @@ use dkc_services::wait_queues::WaitQueues;
 use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
 use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
 use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
-use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Layout, Outcome, Rows, Split, Tablet, rows};
+use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Outcome, Rows, Split, StorageLevel, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -782,7 +782,7 @@ impl Machine {
             Capability::Basic
         } else {
             let used = batch.items.iter().map(|item| item.write.capability());
-            used.chain(starts.map(Layout::capability)).max().unwrap_or_default()
+            used.chain(starts.map(StorageLevel::capability)).max().unwrap_or_default()
         };
         let started = Batch::starts_capability(proposal);
         *self.capability.lock() = started.unwrap_or(used);

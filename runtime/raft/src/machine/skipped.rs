@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use dkc_base::ids::GroupId;
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_platform::durable_file;
 use parking_lot::Mutex;
 
@@ -25,7 +25,7 @@ pub struct SkippedEntries {
 impl SkippedEntries {
     /// Loads the list of skipped entries from a server's directory.
     pub fn open(node_directory: &Path) -> io::Result<SkippedEntries> {
-        let directory = node_directory.join(layout::DATA_DIR).join(DIRECTORY);
+        let directory = node_directory.join(paths::DATA_DIR).join(DIRECTORY);
         let mut entries = BTreeSet::new();
         if !cfg!(feature = "simulation") && directory.try_exists()? {
             for file in std::fs::read_dir(&directory)? {

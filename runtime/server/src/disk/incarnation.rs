@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_platform::{durable_file, random};
 
 const FILE_NAME: &str = "incarnation";
@@ -21,7 +21,7 @@ pub(crate) fn load(directory: &Path) -> u64 {
     if cfg!(feature = "simulation") {
         return UNKNOWN;
     }
-    let path = directory.join(layout::DATA_DIR).join(FILE_NAME);
+    let path = directory.join(paths::DATA_DIR).join(FILE_NAME);
     read_or_create(&path).unwrap_or_else(|error| {
         tracing::warn!(%error, path = %path.display(), "incarnation unknown until the next start");
         UNKNOWN
@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn the_incarnation_survives_a_copy_of_the_data_but_not_its_removal() {
         let directory = std::env::temp_dir().join(format!("dkc-incarnation-{}", random::unique_u64()));
-        let data = directory.join(layout::DATA_DIR);
+        let data = directory.join(paths::DATA_DIR);
         assert_eq!(load(&directory), UNKNOWN, "a number that is not stored would change at the next start");
         fs::create_dir_all(&data).unwrap();
         let (first, copy) = (load(&directory), fs::read(data.join(FILE_NAME)).unwrap());

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
-use dkc_cluster::config::{NodeConfig, ServerRole, layout};
+use dkc_cluster::config::{NodeConfig, ServerRole, paths};
 use dkc_log::{LogError, LogOptions, LogUsage, SharedLog};
 use dkc_storage::{MayLoseRows, Storage, StorageError, StorageOptions};
 use lineage_store::{LineageError, LineageStore};
@@ -138,8 +138,8 @@ impl Disk {
             group_row_cache_bytes: split.row_cache_bytes,
             memtable_bytes: split.memtable_bytes,
         };
-        let log = SharedLog::open(&directory.join(layout::RAFT_LOG_DIR), log_options)?;
-        let store = Storage::open_with(&directory.join(layout::STATE_DIR), storage_options, may_lose)?;
+        let log = SharedLog::open(&directory.join(paths::RAFT_LOG_DIR), log_options)?;
+        let store = Storage::open_with(&directory.join(paths::STATE_DIR), storage_options, may_lose)?;
         Ok((log, store))
     }
 
@@ -238,9 +238,9 @@ mod tests {
     #[tokio::test]
     async fn a_failed_measurement_becomes_the_workers_last_error_and_keeps_writes_refused() {
         let directory = std::env::temp_dir().join(format!("dkc-disk-{}", dkc_platform::random::unique_u64()));
-        let (state, moved) = (directory.join(layout::STATE_DIR), directory.join("moved"));
+        let (state, moved) = (directory.join(paths::STATE_DIR), directory.join("moved"));
         let store = Storage::open(&state, StorageOptions::default()).unwrap();
-        let log = SharedLog::open(&directory.join(layout::RAFT_LOG_DIR), LogOptions::default()).unwrap();
+        let log = SharedLog::open(&directory.join(paths::RAFT_LOG_DIR), LogOptions::default()).unwrap();
         let lineage = LineageStore::open(&directory, &log).unwrap();
         let disk = Disk {
             log,

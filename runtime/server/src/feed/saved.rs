@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dkc_base::ids::TabletId;
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::ConsumerKind;
 use dkc_platform::durable_file::{self, PRIVATE_MODE};
@@ -64,13 +64,13 @@ impl Feed {
         }
         let changes = SavedChanges::of(&self.buffer.export(&feeds_of(&groups), SAVED_BYTES_MAX));
         let file = format::encode(&SavedFeed { histories, requests, changes });
-        durable_file::replace(&directory.join(layout::SAVED_FEED), &file, PRIVATE_MODE)
+        durable_file::replace(&directory.join(paths::SAVED_FEED), &file, PRIVATE_MODE)
     }
 
     /// Reads and deletes the file, and continues recording if the previous process was. Call it before the
     /// tablets open, and pass the result to [`Feed::restore`] afterwards.
     pub fn load(&self, directory: &Path) -> Option<Recording> {
-        let path = directory.join(layout::SAVED_FEED);
+        let path = directory.join(paths::SAVED_FEED);
         let saved = format::read::<SavedFeed>(&path);
         let removed = std::fs::remove_file(&path).and_then(|()| durable_file::sync_directory_of(&path));
         let Some(SavedFeed { histories, requests, changes }) = saved.filter(|_| removed.is_ok()) else {

@@ -13,7 +13,7 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::ProgramView;
 use dkc_cluster::token::TokenId;
 use dkc_net::Download;
@@ -39,7 +39,7 @@ pub struct OwnProgram {
 
 impl OwnProgram {
     pub fn new(meta: Arc<MetaGroup>, node_directory: &Path) -> OwnProgram {
-        OwnProgram { meta, kept: node_directory.join("..").join(layout::BIN_DIR), view: OnceCell::new() }
+        OwnProgram { meta, kept: node_directory.join("..").join(paths::BIN_DIR), view: OnceCell::new() }
     }
 
     pub async fn view(&self) -> std::io::Result<ProgramView> {
@@ -76,7 +76,7 @@ impl OwnProgram {
         let is_digest =
             digest.len() == 2 * Sha256::output_size() && digest.bytes().all(|item| item.is_ascii_hexdigit());
         let name = digest.get(..DIRECTORY_DIGITS).filter(|_| is_digest)?;
-        File::open(self.kept.join(name).join(layout::PROGRAM)).ok()
+        File::open(self.kept.join(name).join(paths::PROGRAM)).ok()
     }
 }
 

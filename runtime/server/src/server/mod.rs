@@ -206,7 +206,7 @@ impl Server {
             cuts: snapshots.clone(),
             clock,
             buffer: local.tuning().feed.clone(),
-            consumers: Arc::new(Consumers::load(directory.join(dkc_cluster::config::layout::CONSUMERS))),
+            consumers: Arc::new(Consumers::load(directory.join(dkc_cluster::config::paths::CONSUMERS))),
             histories: Histories::default(),
             journal: Journal::new(&directory),
             backup_progress: Default::default(),

@@ -9,7 +9,7 @@ use dkc_memcache::{
 use dkc_platform::clock::of_servers;
 use dkc_router::RouteError;
 
-use super::statistics::WriteKind;
+use super::statistics::CountedWrite;
 use super::{Answer, Memcache, VERSION, binary, is_over_quota};
 use crate::output::Output;
 use crate::protocol::{Flow, MultiGet, Part, Service};
@@ -49,7 +49,7 @@ pub(super) fn answer(
 fn answer_write(
     service: &Service<Memcache>,
     part: &Part<'_>,
-    kind: WriteKind,
+    kind: CountedWrite,
     noreply: bool,
     output: &mut Output,
 ) {
@@ -70,7 +70,7 @@ fn answer_write(
 fn answer_meta(
     service: &Service<Memcache>,
     meta: &Meta,
-    kind: Option<WriteKind>,
+    kind: Option<CountedWrite>,
     part: Part<'_>,
     output: &mut Output,
 ) {
@@ -155,10 +155,15 @@ pub(super) fn answer_multi_get(
 
 /// Writes the error of a write. A quota error uses memcached's exact text, by which clients recognize a full
 /// cache.
-fn answer_write_error(error: &RouteError, kind: Option<WriteKind>, traffic: &Traffic, output: &mut Output) {
+fn answer_write_error(
+    error: &RouteError,
+    kind: Option<CountedWrite>,
+    traffic: &Traffic,
+    output: &mut Output,
+) {
     let text = match kind.filter(|_| is_over_quota(error)) {
-        Some(WriteKind::Store | WriteKind::Cas) => "out of memory storing object",
-        Some(WriteKind::Increment | WriteKind::Decrement) => "Out of memory allocating new item",
+        Some(CountedWrite::Store | CountedWrite::Cas) => "out of memory storing object",
+        Some(CountedWrite::Increment | CountedWrite::Decrement) => "Out of memory allocating new item",
         _ => return answer_error(error, traffic, output),
     };
     traffic.count_failure(false);

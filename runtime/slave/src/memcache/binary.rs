@@ -10,7 +10,7 @@ use dkc_platform::clock::of_servers;
 use dkc_router::RouteError;
 
 use super::flush::flush_all;
-use super::statistics::WriteKind;
+use super::statistics::CountedWrite;
 use super::stats::stats;
 use super::{Alone, Answer, Memcache, VERSION, is_over_quota};
 use crate::admission::Admission;
@@ -21,7 +21,7 @@ use crate::reach::CUT_OFF;
 /// How a packet is answered.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Form {
-    Command(Option<WriteKind>),
+    Command(Option<CountedWrite>),
     /// The reply is a fixed status that was known after parsing, for example for a value that is too large.
     Status(Status),
     Version,
@@ -44,7 +44,7 @@ pub(super) fn translate_request(packet: Packet, admission: &mut Admission) -> Pa
     };
     let (commands, form) = match request {
         BinaryRequest::Command(command) => {
-            let kind = WriteKind::of_command(&command);
+            let kind = CountedWrite::of_command(&command);
             (Commands::One(command), Form::Command(kind))
         }
         BinaryRequest::Unstored { key, status } => {
@@ -84,7 +84,7 @@ pub(super) fn answer(
             return answer_error(service, head, error, output.buffer());
         }
         let text = match form {
-            Form::Command(Some(WriteKind::Increment | WriteKind::Decrement)) => {
+            Form::Command(Some(CountedWrite::Increment | CountedWrite::Decrement)) => {
                 "Out of memory allocating new item"
             }
             _ => "Out of memory allocating item",

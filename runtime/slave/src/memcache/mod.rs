@@ -26,7 +26,7 @@ use dkc_router::RouteError;
 use futures::future::BoxFuture;
 use listing::ListingProgress;
 use serde::{Deserialize, Serialize};
-use statistics::{Statistics, WriteKind};
+use statistics::{CountedWrite, Statistics};
 
 use crate::activity::Meter;
 use crate::admission::{Admission, SavedLogin};
@@ -90,7 +90,7 @@ pub(super) enum Answer {
         is_touch: bool,
     },
     Write {
-        kind: WriteKind,
+        kind: CountedWrite,
         /// A plain `set`, which removes the old value if the new one cannot be stored.
         is_set: bool,
         noreply: bool,
@@ -103,7 +103,7 @@ pub(super) enum Answer {
     },
     Meta {
         meta: Meta,
-        kind: Option<WriteKind>,
+        kind: Option<CountedWrite>,
     },
     Packet(Head, binary::Form),
 }
@@ -447,7 +447,7 @@ fn translate_request(kind: RequestKind, noreply: bool) -> ParseOutcome<Memcache>
             (get_commands(keys, Some(expiry)), answer)
         }
         RequestKind::Write(write) => {
-            let kind = WriteKind::of(&write);
+            let kind = CountedWrite::of(&write);
             let is_set = matches!(write, Write::Store { mode: StoreMode::Set, .. });
             (Commands::One(Command::Write(write)), Answer::Write { kind, is_set, noreply })
         }
@@ -456,7 +456,7 @@ fn translate_request(kind: RequestKind, noreply: bool) -> ParseOutcome<Memcache>
             (Commands::One(delete), Answer::Unstored { reason: why, noreply })
         }
         RequestKind::Meta { command, meta } => {
-            let kind = WriteKind::of_command(&command);
+            let kind = CountedWrite::of_command(&command);
             (Commands::One(command), Answer::Meta { meta, kind })
         }
         RequestKind::FlushAll { when } => {

@@ -66,11 +66,11 @@ impl Statistics {
     }
 
     /// Counts a write that got this reply.
-    pub(crate) fn count_write(&self, key: &[u8], kind: WriteKind, reply: &Reply) {
+    pub(crate) fn count_write(&self, key: &[u8], kind: CountedWrite, reply: &Reply) {
         self.commands.count_write(kind, reply);
         match kind {
-            WriteKind::Store | WriteKind::Cas => self.prefixes.note(key, PrefixAccess::Set),
-            WriteKind::Delete => self.prefixes.note(key, PrefixAccess::Delete),
+            CountedWrite::Store | CountedWrite::Cas => self.prefixes.note(key, PrefixAccess::Set),
+            CountedWrite::Delete => self.prefixes.note(key, PrefixAccess::Delete),
             _ => {}
         }
     }
@@ -82,14 +82,14 @@ impl CommandCounters {
         add(if is_hit { &self.touch_hits } else { &self.touch_misses }, 1);
     }
 
-    fn count_write(&self, kind: WriteKind, reply: &Reply) {
-        if matches!((kind, reply), (WriteKind::Store | WriteKind::Cas, Reply::Stored { .. })) {
+    fn count_write(&self, kind: CountedWrite, reply: &Reply) {
+        if matches!((kind, reply), (CountedWrite::Store | CountedWrite::Cas, Reply::Stored { .. })) {
             add(&self.total_items, 1);
         }
         let is_found = !matches!(reply, Reply::NotFound);
         let (hits, misses): (&AtomicU64, &AtomicU64) = match kind {
-            WriteKind::Store => return add(&self.cmd_set, 1),
-            WriteKind::Cas => {
+            CountedWrite::Store => return add(&self.cmd_set, 1),
+            CountedWrite::Cas => {
                 add(&self.cmd_set, 1);
                 return match reply {
                     Reply::Stored { .. } => add(&self.cas_hits, 1),
@@ -97,10 +97,10 @@ impl CommandCounters {
                     _ => add(&self.cas_misses, 1),
                 };
             }
-            WriteKind::Touch => return self.count_touch(is_found),
-            WriteKind::Delete => (&self.delete_hits, &self.delete_misses),
-            WriteKind::Increment => (&self.incr_hits, &self.incr_misses),
-            WriteKind::Decrement => (&self.decr_hits, &self.decr_misses),
+            CountedWrite::Touch => return self.count_touch(is_found),
+            CountedWrite::Delete => (&self.delete_hits, &self.delete_misses),
+            CountedWrite::Increment => (&self.incr_hits, &self.incr_misses),
+            CountedWrite::Decrement => (&self.decr_hits, &self.decr_misses),
         };
         add(if is_found { hits } else { misses }, 1);
     }
@@ -108,7 +108,7 @@ impl CommandCounters {
 
 /// The class of a write, which selects the counters that it increments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WriteKind {
+pub(crate) enum CountedWrite {
     Store,
     Cas,
     Touch,
@@ -117,26 +117,26 @@ pub(crate) enum WriteKind {
     Decrement,
 }
 
-impl WriteKind {
+impl CountedWrite {
     /// Returns `None` for a read.
-    pub(crate) fn of_command(command: &Command) -> Option<WriteKind> {
-        if let Command::Write(write) = command { Some(WriteKind::of(write)) } else { None }
+    pub(crate) fn of_command(command: &Command) -> Option<CountedWrite> {
+        if let Command::Write(write) = command { Some(CountedWrite::of(write)) } else { None }
     }
 
     /// Returns the command name under which statistics report all writes of this kind. For example, `add` and
     /// `append` appear as `set`.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            WriteKind::Store => "set",
-            WriteKind::Cas => "cas",
-            WriteKind::Touch => "touch",
-            WriteKind::Delete => "delete",
-            WriteKind::Increment => "incr",
-            WriteKind::Decrement => "decr",
+            CountedWrite::Store => "set",
+            CountedWrite::Cas => "cas",
+            CountedWrite::Touch => "touch",
+            CountedWrite::Delete => "delete",
+            CountedWrite::Increment => "incr",
+            CountedWrite::Decrement => "decr",
         }
     }
 
-    pub(crate) fn of(write: &Write) -> WriteKind {
+    pub(crate) fn of(write: &Write) -> CountedWrite {
         match write {
             Write::Store {
                 mode:
@@ -145,15 +145,15 @@ impl WriteKind {
                     | StoreMode::AppendIf(_)
                     | StoreMode::PrependIf(_),
                 ..
-            } => WriteKind::Cas,
-            Write::Delete { .. } | Write::Invalidate { .. } => WriteKind::Delete,
-            Write::Increment { is_decrement: false, .. } => WriteKind::Increment,
-            Write::Increment { is_decrement: true, .. } => WriteKind::Decrement,
+            } => CountedWrite::Cas,
+            Write::Delete { .. } | Write::Invalidate { .. } => CountedWrite::Delete,
+            Write::Increment { is_decrement: false, .. } => CountedWrite::Increment,
+            Write::Increment { is_decrement: true, .. } => CountedWrite::Decrement,
             Write::Adjust { adjustment, .. } => match adjustment.delta {
-                Delta::Unsigned { is_decrement: true, .. } => WriteKind::Decrement,
-                _ => WriteKind::Increment,
+                Delta::Unsigned { is_decrement: true, .. } => CountedWrite::Decrement,
+                _ => CountedWrite::Increment,
             },
-            Write::Touch { .. } | Write::GetAndTouch { .. } => WriteKind::Touch,
+            Write::Touch { .. } | Write::GetAndTouch { .. } => CountedWrite::Touch,
             Write::Store { .. }
             | Write::Flush { .. }
             | Write::Operations(_)
@@ -162,7 +162,7 @@ impl WriteKind {
             | Write::Standby(_)
             | Write::Layout(_)
             | Write::LoadTable { .. }
-            | Write::Notify { .. } => WriteKind::Store,
+            | Write::Notify { .. } => CountedWrite::Store,
         }
     }
 }

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::config::{ServerEntry, layout};
+use dkc_cluster::config::{ServerEntry, paths};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, PartnerLink, RoleView};
 use dkc_net::certificates::{Certificates, NewKey, Signer};
 use dkc_net::{Identity, NodeRole, Target, Tls};
@@ -67,7 +67,7 @@ pub(crate) struct Follower {
 impl Follower {
     /// Continues with the partner that the slave had before its restart, if any.
     pub(crate) fn load(slave: Arc<Slave>, cache: Arc<dyn CachedReads>) -> Follower {
-        let directory = slave.directory.join(layout::PARTNER_DIR);
+        let directory = slave.directory.join(paths::PARTNER_DIR);
         let saved = SavedPartner::read(&directory).map_err(|error| error.to_string());
         let mut follower = Follower {
             slave,
@@ -230,7 +230,7 @@ impl Follower {
 
 async fn run_blocking_io(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<(), String> {
     let done = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
-    done.map_err(|error| format!("cannot update {}: {error}", layout::PARTNER_DIR))
+    done.map_err(|error| format!("cannot update {}: {error}", paths::PARTNER_DIR))
 }
 
 impl Partner {

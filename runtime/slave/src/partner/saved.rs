@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
-use dkc_cluster::config::{ServerEntry, layout};
+use dkc_cluster::config::{ServerEntry, paths};
 use dkc_cluster::token::TokenId;
 use dkc_platform::durable_file::{self, PRIVATE_MODE};
 use serde::{Deserialize, Serialize};
@@ -42,9 +42,9 @@ impl SavedPartner {
 
 /// Writes the partner's CA certificates, and the slave's key with its chain.
 pub(crate) fn write_certificates(directory: &Path, anchors: &str, node: &str) -> io::Result<()> {
-    durable_file::create_private_directory(&directory.join(layout::TLS_DIR))?;
-    durable_file::replace(&directory.join(layout::TLS_CA), anchors.as_bytes(), PRIVATE_MODE)?;
-    durable_file::replace(&directory.join(layout::TLS_CERT), node.as_bytes(), PRIVATE_MODE)
+    durable_file::create_private_directory(&directory.join(paths::TLS_DIR))?;
+    durable_file::replace(&directory.join(paths::TLS_CA), anchors.as_bytes(), PRIVATE_MODE)?;
+    durable_file::replace(&directory.join(paths::TLS_CERT), node.as_bytes(), PRIVATE_MODE)
 }
 
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {

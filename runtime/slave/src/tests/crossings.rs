@@ -19,7 +19,7 @@ async fn a_one_slot_pair_counts_the_commands_that_would_fail_or_become_slower() 
     ] {
         client.ask(line).await;
     }
-    let socket = slave.directory.join(dkc_cluster::config::layout::CONTROL_SOCKET);
+    let socket = slave.directory.join(dkc_cluster::config::paths::CONTROL_SOCKET);
     let ask = move || {
         dkc_node::control::ask(&socket, &ControlRequest::Crossings.to_json().unwrap(), super::LIMIT).unwrap()
     };

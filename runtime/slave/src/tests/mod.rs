@@ -783,7 +783,7 @@ async fn all_keys_are_listed_and_the_pipeline_continues_afterwards() {
 async fn status_and_control_words_are_answered_on_the_control_socket() {
     let slave = TestSlave::with_store().await;
     slave.check("set a 0 0 1\r\nx\r\n", "STORED\r\n").await;
-    let socket = slave.directory.join(layout::CONTROL_SOCKET);
+    let socket = slave.directory.join(paths::CONTROL_SOCKET);
     let ask = async |line: &'static str| {
         let socket = socket.clone();
         tokio::task::spawn_blocking(move || control::ask(&socket, line, LIMIT).unwrap()).await.unwrap()
@@ -828,7 +828,7 @@ async fn stopping_waits_for_requests_in_flight() {
     let slave = TestSlave::start(cluster, 10_000).await;
     let mut stream = slave.connect().await;
     stream.write_all(b"set a 0 0 1\r\nx\r\n").await.unwrap();
-    let socket = slave.directory.join(layout::CONTROL_SOCKET);
+    let socket = slave.directory.join(paths::CONTROL_SOCKET);
     let has_started = || {
         let socket = socket.clone();
         tokio::task::spawn_blocking(move || {

@@ -16,7 +16,7 @@ async fn start() -> TestSlave {
 
 pub(super) async fn ask(slave: &TestSlave, request: &ControlRequest) -> ControlReply {
     let (socket, line) =
-        (slave.directory.join(layout::CONTROL_SOCKET), serde_json::to_string(request).unwrap());
+        (slave.directory.join(paths::CONTROL_SOCKET), serde_json::to_string(request).unwrap());
     let ask = move || control::ask(&socket, &line, LIMIT).unwrap();
     serde_json::from_str(&tokio::task::spawn_blocking(ask).await.unwrap()).unwrap()
 }
@@ -35,7 +35,7 @@ pub(super) async fn reload(slave: &TestSlave, change: impl FnOnce(&mut Vec<Pair>
     config.parameters.connections_max = config.parameters.connections_max.max(16);
     let Role::Slave(role) = &mut config.role else { panic!("{:?}", config.role) };
     change(&mut role.pairs);
-    std::fs::write(slave.directory.join(layout::CONFIG), config.to_yaml()).unwrap();
+    std::fs::write(slave.directory.join(paths::CONFIG), config.to_yaml()).unwrap();
     ask(slave, &ControlRequest::Reload).await
 }
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use dkc_kv::Key;
 use dkc_kv::codec::BadBytes;
 
-use super::collection::layout::OpenCollection;
-use super::list::layout::Change;
+use super::collection::rows::OpenCollection;
+use super::list::rows::Change;
 use super::{ActResult, EarlyExit};
 use crate::Rows;
 use crate::apply::ApplyContext;

@@ -7,7 +7,7 @@ use dkc_kv::operation::{Combination, SetAct};
 use dkc_kv::{Key, Value};
 
 use super::collection::check_count;
-use super::collection::layout::OpenCollection;
+use super::collection::rows::OpenCollection;
 use super::{ActResult, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;

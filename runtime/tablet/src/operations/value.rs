@@ -7,10 +7,10 @@ use bytes::Bytes;
 use dkc_kv::change::{Element, Kind};
 use dkc_kv::{KEY_MAX_BYTES, Score};
 
-use super::collection::layout::OpenCollection;
+use super::collection::rows::OpenCollection;
 use super::hash::OldExpiry;
 use super::hash::field_order::has_order;
-use super::list::layout::Change as ListChange;
+use super::list::rows::Change as ListChange;
 use super::sorted_set::score_of;
 use super::stream::stream_part_id;
 use crate::Rows;

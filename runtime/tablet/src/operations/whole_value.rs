@@ -12,7 +12,7 @@ use dkc_kv::operation::{Act, Combination, Content};
 use dkc_kv::{Expiry, Fault, Key, Operation, Recache, Score, Value};
 use serde::{Deserialize, Serialize};
 
-use super::collection::layout::OpenCollection;
+use super::collection::rows::OpenCollection;
 use super::events::event_name;
 use super::sorted_set::score_of;
 use super::stream::ConsumerActivity;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dkc_base::saved_text;
 use dkc_cluster::backup_node::{NODE_DIR_VARIABLE, STATE_DIR};
-use dkc_cluster::config::{NodeConfig, ServerEntry, layout};
+use dkc_cluster::config::{NodeConfig, ServerEntry, paths};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::RingMap;
 use dkc_inventory::model::{CONTACTS_MAX, Inventory};
@@ -57,11 +57,11 @@ impl NodeAccess {
     }
 
     fn open(dir: PathBuf) -> Result<NodeAccess, String> {
-        let config_path = dir.join(layout::CONFIG);
+        let config_path = dir.join(paths::CONFIG);
         let file = read_config(&config_path)?;
         let identity = Identity { cluster: file.cluster_id, role: NodeRole::Slave, node: file.node_uuid };
         let tls = Tls::load(&dir, identity).map_err(|error| error.to_string())?;
-        let ports = Arc::new(NodePorts::new(tls, dir.join(layout::CONTROL_SOCKET)));
+        let ports = Arc::new(NodePorts::new(tls, dir.join(paths::CONTROL_SOCKET)));
         let access =
             NodeAccess { store: Store::at(dir.join(STATE_DIR).join("inventory")), config_path, ports };
         access.save(&file, None)?;
@@ -142,5 +142,5 @@ impl NodeAccess {
 
 fn read_config(path: &std::path::Path) -> Result<NodeConfig, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    NodeConfig::parse(&saved_text::decode_lossy(&bytes), layout::CONFIG).map_err(|error| error.to_string())
+    NodeConfig::parse(&saved_text::decode_lossy(&bytes), paths::CONFIG).map_err(|error| error.to_string())
 }

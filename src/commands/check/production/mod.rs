@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_base::ordering::{Gather, Order};
-use dkc_cluster::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, paths};
 use dkc_inventory::check::Finding;
 use dkc_inventory::enrolled::unknown_slaves;
 use dkc_inventory::model::{Inventory, NodeName, this_machine};
@@ -197,7 +197,7 @@ async fn add_nodes(
 }
 
 fn deployed_config(view: &NodeView) -> Option<NodeConfig> {
-    NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()
+    NodeConfig::parse(view.config_text.as_deref()?, paths::CONFIG).ok()
 }
 
 /// Reports a node that lacks a status or a valid configuration.

@@ -119,7 +119,7 @@ mod tests {
     use std::sync::Arc;
 
     use dkc_base::ids::{ClusterId, NodeId, RingVersion};
-    use dkc_cluster::config::layout;
+    use dkc_cluster::config::paths;
     use dkc_cluster::ring::{TabletPlace, tablet_ranges};
     use dkc_inventory::model::{Host, Inventory};
     use dkc_kv::{Recache, Record};
@@ -132,7 +132,7 @@ mod tests {
     /// Asserts the result of a canary against a mock server that replies to data requests with `answer`.
     async fn check(answer: fn(&Command) -> ControlReply, want: Result<(), &str>) {
         let dir = tempfile::tempdir().unwrap();
-        let socket = dir.path().join(layout::CONTROL_SOCKET);
+        let socket = dir.path().join(paths::CONTROL_SOCKET);
         std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
         let listener = tokio::net::UnixListener::bind(&socket).unwrap();
         let daemon = tokio::spawn(async move {

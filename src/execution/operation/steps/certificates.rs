@@ -8,7 +8,7 @@ use std::path::Path;
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid};
 use dkc_cluster::certificate::shown;
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::planning::AuthorityStep;
 use dkc_inventory::render;
@@ -56,7 +56,7 @@ impl HostStep<'_> {
 
     /// Creates an authority in the place of a lost one, whose certificate the server in `dir` has.
     pub(super) async fn replace_authority(&self, dir: &str, digest: &str) -> Result<(), StepError> {
-        let ((name, id), path) = (self.own_cluster()?, format!("{dir}/{}", layout::TLS_CA));
+        let ((name, id), path) = (self.own_cluster()?, format!("{dir}/{}", paths::TLS_CA));
         if authority::view_if_present(self.authority_dir, name, id)?.is_some() {
             return Ok(());
         }
@@ -93,7 +93,7 @@ impl HostStep<'_> {
             };
             self.host.write_file(copy).await?;
         }
-        self.write_in(dir, layout::TLS_CA, pem, PUBLIC_MODE).await
+        self.write_in(dir, paths::TLS_CA, pem, PUBLIC_MODE).await
     }
 
     pub(super) async fn issue(
@@ -119,11 +119,11 @@ impl HostStep<'_> {
             self.write_anchors(dir, &files.anchors_pem).await?;
         }
         if let Some(issuer_pem) = &files.issuer_pem {
-            self.write_in(dir, layout::TLS_ISSUER, issuer_pem, PRIVATE_MODE).await?;
-            self.write_in(dir, layout::TLS_ISSUER_SHOWN, &shown(issuer_pem), PUBLIC_MODE).await?;
+            self.write_in(dir, paths::TLS_ISSUER, issuer_pem, PRIVATE_MODE).await?;
+            self.write_in(dir, paths::TLS_ISSUER_SHOWN, &shown(issuer_pem), PUBLIC_MODE).await?;
         }
-        self.write_in(dir, layout::TLS_CERT, &files.node_pem, PRIVATE_MODE).await?;
-        self.write_in(dir, layout::TLS_CERT_SHOWN, &shown(&files.node_pem), PUBLIC_MODE).await
+        self.write_in(dir, paths::TLS_CERT, &files.node_pem, PRIVATE_MODE).await?;
+        self.write_in(dir, paths::TLS_CERT_SHOWN, &shown(&files.node_pem), PUBLIC_MODE).await
     }
 
     /// Copies the files that `join` stored in the local directory `staged` into the node's directory.
@@ -134,9 +134,9 @@ impl HostStep<'_> {
                 .map_err(|source| HostError::Here { what: format!("read {}", path.display()), source })
         };
         let (node_pem, anchors_pem) = (read(STAGED_NODE)?, read(STAGED_ANCHORS)?);
-        self.write_in(dir, layout::TLS_CA, &anchors_pem, PUBLIC_MODE).await?;
-        self.write_in(dir, layout::TLS_CERT, &node_pem, PRIVATE_MODE).await?;
-        self.write_in(dir, layout::TLS_CERT_SHOWN, &shown(&node_pem), PUBLIC_MODE).await
+        self.write_in(dir, paths::TLS_CA, &anchors_pem, PUBLIC_MODE).await?;
+        self.write_in(dir, paths::TLS_CERT, &node_pem, PRIVATE_MODE).await?;
+        self.write_in(dir, paths::TLS_CERT_SHOWN, &shown(&node_pem), PUBLIC_MODE).await
     }
 
     fn own_cluster(&self) -> Result<(&ClusterName, ClusterId), StepError> {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dkc_base::ids::{HostAddress, NodeId, NodeUuid};
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_cluster::control::{Cause, ControlReply, ControlRequest, NodeStatus, RestartProgress, RoleStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{Author, ServiceManager};
@@ -341,8 +341,8 @@ impl HostStep<'_> {
         }
         let on_bytes =
             |sent, all| (self.on_progress)(&format!("upload dkcd: {} %", sent * 100 / usize::max(all, 1)));
-        let dir = format!("{root}/{}/{digest}", layout::BIN_DIR);
-        let upload = Upload { program, dir: &dir, name: layout::PROGRAM, operation: &self.plan.operation };
+        let dir = format!("{root}/{}/{digest}", paths::BIN_DIR);
+        let upload = Upload { program, dir: &dir, name: paths::PROGRAM, operation: &self.plan.operation };
         self.host.upload_program(upload, &on_bytes).await?;
         Ok(())
     }

@@ -202,7 +202,7 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use dkc_base::ids::{ClusterId, NodeId, RingVersion, SlaveId};
-    use dkc_cluster::config::layout;
+    use dkc_cluster::config::paths;
     use dkc_cluster::meta::RevokedSlave;
     use dkc_cluster::ring::{ActionProgress, MemberAction, Node, RingMap, ServiceState};
     use dkc_cluster::token::TokenId;
@@ -239,7 +239,7 @@ mod tests {
     /// Starts a mock server that accepts every change, and omits the revocation from its first `lag` views.
     /// Returns the number of views that it has sent.
     fn serve(dir: &Path, lag: u32) -> Arc<AtomicU32> {
-        let socket = dir.join(layout::CONTROL_SOCKET);
+        let socket = dir.join(paths::CONTROL_SOCKET);
         std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
         let listener = UnixListener::bind(socket).unwrap();
         let views = Arc::new(AtomicU32::new(0));

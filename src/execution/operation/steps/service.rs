@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use dkc_cluster::config::layout;
+use dkc_cluster::config::paths;
 use dkc_inventory::observed::ServiceManager;
 use dkc_platform::with_digest;
 
@@ -142,7 +142,7 @@ pub(crate) async fn log(
     let (tail, place) = read_log(host, dir, lines).await;
     match (manager, tail.is_empty()) {
         (ServiceManager::Cron | ServiceManager::Supervise, true) => {
-            (tail, format!("{dir}/{}", layout::LOG_FILE))
+            (tail, format!("{dir}/{}", paths::LOG_FILE))
         }
         _ => (tail, place),
     }
@@ -154,7 +154,7 @@ pub(crate) async fn read_log(host: &Host, dir: &str, lines: u32) -> (Vec<String>
     let script = Script::new("read log", LOG, &arguments, STEP_LIMIT);
     let text = host.must(script).await.map(|output| output.text()).unwrap_or_default();
     let mut lines = text.lines().map(str::to_owned);
-    let place = lines.next().unwrap_or_else(|| format!("{dir}/{}", layout::LOG_FILE));
+    let place = lines.next().unwrap_or_else(|| format!("{dir}/{}", paths::LOG_FILE));
     (lines.collect(), place)
 }
 

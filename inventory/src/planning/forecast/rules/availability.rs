@@ -11,7 +11,7 @@ use crate::planning::Refusal;
 use crate::planning::cluster_state::failure_count_text;
 use crate::planning::forecast::timeline::Moment;
 use crate::wanted::model::Inventory;
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// The effect of a plan on a cluster's service. A number counts the failures that it still tolerates.
 #[derive(Clone, Copy)]

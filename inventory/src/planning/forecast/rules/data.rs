@@ -1,6 +1,6 @@
 //! Requires the confirmation word for a plan that deletes data, or leaves it out of reach or unprotected.
 
-use dkc_cluster::config::{NodeConfig, Pair, layout};
+use dkc_cluster::config::{NodeConfig, Pair, paths};
 
 use super::{RuleInputs, Verdict};
 use crate::planning::{HostAction, Step};
@@ -33,7 +33,7 @@ fn pair_losses(case: &RuleInputs<'_>, step: &Step) -> Option<Vec<String>> {
     let node =
         step.node.as_ref().filter(|node| matches!(node, NodeName::Slave(cluster, _) if cluster == name))?;
     let HostAction::WriteFile { path, text, .. } = step.action.on_host()? else { return None };
-    let after = path.ends_with(layout::CONFIG).then(|| NodeConfig::parse(text, layout::CONFIG))?.ok()?;
+    let after = path.ends_with(paths::CONFIG).then(|| NodeConfig::parse(text, paths::CONFIG))?.ok()?;
     let before = case.observed.node(node)?.written_config()?;
     let mut lines = Vec::new();
     for old in before.pairs() {

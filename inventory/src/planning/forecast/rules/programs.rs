@@ -2,7 +2,7 @@
 
 use super::{RuleInputs, Verdict};
 use crate::planning::Refusal;
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 /// Refuses a program that could not read its server's disk, or communicate with the other programs.
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {

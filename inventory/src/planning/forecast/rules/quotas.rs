@@ -11,7 +11,7 @@ use super::{RuleInputs, Verdict};
 use crate::facts::ring_facts::amount;
 use crate::facts::situation::{Cause, Excess, raised_quotas};
 use crate::planning::Refusal;
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 const SORTED_SETS_CAVEAT: &str =
     "if it holds sorted sets, which count about twice after their conversion to trees";

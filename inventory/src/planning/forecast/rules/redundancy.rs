@@ -9,7 +9,7 @@ use crate::facts::situation::{Assessment, Domain};
 use crate::planning::Refusal;
 use crate::planning::cluster_state::failure_count_text;
 use crate::planning::forecast::timeline::Merge;
-use crate::words::error_ids;
+use crate::wording::error_ids;
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =

@@ -36,7 +36,7 @@ async fn start_on(
 }
 
 async fn status(slave: &TestSlave) -> UpstreamStatus {
-    let socket = slave.directory.join(layout::CONTROL_SOCKET);
+    let socket = slave.directory.join(paths::CONTROL_SOCKET);
     let ask = move || control::ask(&socket, r#"{"do":"status"}"#, LIMIT).unwrap();
     let reply: ControlReply = serde_json::from_str(&tokio::task::spawn_blocking(ask).await.unwrap()).unwrap();
     let ControlReply::Status(status) = reply else { panic!("{reply:?}") };

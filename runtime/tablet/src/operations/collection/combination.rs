@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::check_count;
-use super::layout::OpenCollection;
+use super::rows::OpenCollection;
 use crate::Rows;
 use crate::head::marks::ELEMENT;
 use crate::operations::ActResult;

@@ -2,7 +2,7 @@
 //! back. `layout` finds the entries in the rows.
 
 mod combination;
-pub(super) mod layout;
+pub(super) mod rows;
 mod scan;
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::head::marks::ELEMENT;
 use crate::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, slot_of_row};
 use crate::migrate::OldRule;
 use crate::view::{KeyRow, View};
-use layout::{EntryCursor, OpenCollection, entry_key};
+use rows::{EntryCursor, OpenCollection, entry_key};
 
 /// The maximum number of fields in Redis's `listpack` encoding of a hash.
 pub(crate) const HASH_LISTPACK_MAX_ELEMENTS: u64 = 512;

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use dkc_kv::number::parse_exact;
 
-use super::layout::OpenCollection;
+use super::rows::OpenCollection;
 use super::{HASH_LISTPACK_MAX_ELEMENTS, INTSET_MAX_ELEMENTS};
 use crate::Rows;
 use crate::budget::PART_MAX_BYTES;

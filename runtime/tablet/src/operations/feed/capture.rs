@@ -20,7 +20,7 @@ use super::{attributes_of, from_unbudgeted};
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::head::{Head, marks, slot_of_row};
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::operations::hash::field_order::has_order;
 use crate::overlay::Overlay;
 use crate::page::Page;

@@ -11,7 +11,7 @@ use super::hash_order::listed_fields;
 use super::{attributes_of, from_unbudgeted};
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::operations::hash::field_order::has_order;
 use crate::operations::value::NextEntry;
 use crate::overlay::Overlay;

@@ -7,7 +7,7 @@ use dkc_kv::codec::{pack, unpack};
 
 use crate::Rows;
 use crate::head::marks::FIELD_TIME;
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::operations::hash::field_order::digest;
 use crate::stop::ActResult;
 use crate::view::View;

@@ -17,7 +17,7 @@ use super::{attributes_of, from_unbudgeted};
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
 use crate::head::CollectionKind;
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::rows::{KIND_DATA, RecordHeader, STANDBY_ROW, encode_record, split_data_row};
 use crate::stop::ActResult;
 use crate::{Rows, SWEEP_PER_BATCH_MAX, Tablet};

@@ -13,7 +13,7 @@ use dkc_resp::{Request, request};
 use proptest::prelude::*;
 
 use crate::rows::write_changes;
-use crate::{Batch, CapturedChanges, EntryTerms, Item, Layout, Outcome, Tablet};
+use crate::{Batch, CapturedChanges, EntryTerms, Item, Outcome, StorageLevel, Tablet};
 
 const VALUE_MAX_BYTES: usize = 1 << 20;
 const EVERY_SLOT: Slots = Slots { first: 0, last: (SLOTS - 1) as u16 };
@@ -41,7 +41,7 @@ impl Replica {
         tablet.set_terms(EntryTerms {
             value_max_bytes: VALUE_MAX_BYTES,
             has_budget: true,
-            starts: Some(Layout::PagedStrings),
+            starts: Some(StorageLevel::PagedStrings),
         });
         Replica { rows, tablet, segment: 0 }
     }

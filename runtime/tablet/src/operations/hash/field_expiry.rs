@@ -18,7 +18,7 @@ use crate::apply::ApplyContext;
 use crate::head::marks::{BY_TIME, FIELD_TIME};
 use crate::head::{CollectionKind, NO_FIELD_EXPIRES};
 use crate::migrate::OldRule;
-use crate::operations::collection::layout::{OpenCollection, entry_key};
+use crate::operations::collection::rows::{OpenCollection, entry_key};
 use crate::operations::{ActResult, misrouted_error};
 use crate::rows::RecordHeader;
 use crate::view::View;

@@ -12,7 +12,7 @@ use crate::apply::ApplyContext;
 use crate::head::marks::FIELD_ORDER;
 use crate::head::{CollectionKind, Head};
 use crate::operations::ActResult;
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::view::View;
 
 /// A hash with more fields does not keep their order.

@@ -9,7 +9,7 @@ use dkc_kv::number::{CounterError, Delta};
 use dkc_kv::operation::HashAct;
 use dkc_kv::{Fault, Key, Value, decimal, number};
 
-use super::collection::layout::OpenCollection;
+use super::collection::rows::OpenCollection;
 use super::{ActResult, fault, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;

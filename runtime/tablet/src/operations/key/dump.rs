@@ -11,7 +11,7 @@ use crate::apply::ApplyContext;
 use crate::budget::PART_MAX_BYTES;
 use crate::head::marks::{BY_CONSUMER, ELEMENT, FIELD_ORDER, FIELD_TIME};
 use crate::operations::collection::check_count;
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::operations::value::NextEntry;
 use crate::operations::{ActResult, fault, refuse};
 use crate::view::View;

@@ -1,19 +1,19 @@
 //! Implements the list commands. `layout` finds the elements in the rows.
 
-pub(super) mod layout;
+pub(super) mod rows;
 
 use bytes::Bytes;
 use dkc_kv::operation::{End, ListAct, Span};
 use dkc_kv::{Fault, Key, Value};
 
 use super::collection::check_count;
-use super::collection::layout::OpenCollection;
+use super::collection::rows::OpenCollection;
 use super::{ActResult, ELEMENTS_MAX, fault, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::view::View;
-use layout::Change;
+use rows::Change;
 
 /// A search from the tail reads this many elements first, and doubles the number for each further read.
 const FIRST_WINDOW: u64 = 8;

@@ -15,7 +15,7 @@ use crate::head::marks::BY_SCORE;
 use crate::head::{CollectionKind, encode_score};
 use crate::migrate::OldRule;
 use crate::operations::collection::check_count;
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::operations::{ActResult, ELEMENTS_MAX, key_of, refuse};
 use crate::view::View;
 

@@ -14,7 +14,7 @@ use crate::head::CollectionKind;
 use crate::head::marks::ELEMENT;
 use crate::migrate::OldRule;
 use crate::operations::collection::check_count;
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::operations::{ActResult, EarlyExit, key_of};
 use crate::view::View;
 

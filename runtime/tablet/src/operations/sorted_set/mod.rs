@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dkc_kv::operation::{AddHow, Condition, SortedSetAct, SortedSetRange};
 use dkc_kv::{Fault, Key, Score, Value};
 
-use super::collection::layout::{EntryCursor, OpenCollection, entry_key};
+use super::collection::rows::{EntryCursor, OpenCollection, entry_key};
 use super::{ActResult, fault, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;

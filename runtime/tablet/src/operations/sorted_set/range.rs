@@ -8,7 +8,7 @@ use crate::Rows;
 use crate::head::encode_score;
 use crate::head::marks::BY_SCORE;
 use crate::operations::collection::check_count;
-use crate::operations::collection::layout::OpenCollection;
+use crate::operations::collection::rows::OpenCollection;
 use crate::operations::{ActResult, ELEMENTS_MAX};
 use crate::view::View;
 

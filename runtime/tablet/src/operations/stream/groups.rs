@@ -14,7 +14,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, GROUP, PENDING};
 use crate::migrate::OldRule;
-use crate::operations::collection::layout::entry_key;
+use crate::operations::collection::rows::entry_key;
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, misrouted_error, refuse};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \

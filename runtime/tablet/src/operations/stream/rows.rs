@@ -26,7 +26,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, PENDING, REVERSED, STATE};
-use crate::operations::collection::layout::{OpenCollection, entry_key};
+use crate::operations::collection::rows::{OpenCollection, entry_key};
 use crate::operations::{ActResult, EarlyExit, fault};
 use crate::view::View;
 

@@ -11,7 +11,7 @@ use super::rows::{Consumer, Group, PendingEntry, State, Stream, check_name, id_o
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{CONSUMER, ELEMENT, GROUP, STATE};
-use crate::operations::collection::layout::{OpenCollection, entry_key};
+use crate::operations::collection::rows::{OpenCollection, entry_key};
 use crate::operations::{ActResult, refuse};
 use crate::view::View;
 

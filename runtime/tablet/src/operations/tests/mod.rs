@@ -22,7 +22,7 @@ use crate::rows::{
     KIND_DATA, KIND_ELEMENT, KIND_GARBAGE, decode_record, split_data_row, state_hash, write_changes,
 };
 use crate::tree::Target;
-use crate::{Batch, EntryTerms, Item, Layout, Outcome, Tablet};
+use crate::{Batch, EntryTerms, Item, Outcome, StorageLevel, Tablet};
 
 type Map = BTreeMap<Vec<u8>, Bytes>;
 
@@ -59,7 +59,7 @@ impl Replica {
         self.tablet.set_terms(EntryTerms {
             value_max_bytes: VALUE_MAX_BYTES,
             has_budget: true,
-            starts: Some(Layout::Trees),
+            starts: Some(StorageLevel::Trees),
         });
         self.apply(0, &[]);
     }

@@ -27,7 +27,12 @@ fn command(line: &str, value: Option<&[u8]>) -> Write {
 }
 
 impl Replica {
-    fn apply_starting(&mut self, starts: Option<Layout>, now_ms: u64, writes: &[Write]) -> Vec<Outcome> {
+    fn apply_starting(
+        &mut self,
+        starts: Option<StorageLevel>,
+        now_ms: u64,
+        writes: &[Write],
+    ) -> Vec<Outcome> {
         self.tablet.set_terms(EntryTerms { value_max_bytes: LENGTH_MAX, has_budget: true, starts });
         self.apply(now_ms, writes)
     }
@@ -35,7 +40,7 @@ impl Replica {
     fn with_pages(lines: &[&str]) -> Replica {
         let mut replica = Replica::new();
         let writes = Vec::from_iter(lines.iter().map(|line| command(line, None)));
-        replica.apply_starting(Some(Layout::PagedStrings), 1, &writes);
+        replica.apply_starting(Some(StorageLevel::PagedStrings), 1, &writes);
         replica
     }
 
@@ -241,7 +246,7 @@ fn compare_with_models(seed: u64, steps: u64) -> usize {
                 Vec::from_iter(edit.into_iter().chain([other_command(&mut dice, name, version)]))
             }
         };
-        let starts = (now_ms > 30).then_some(Layout::PagedStrings);
+        let starts = (now_ms > 30).then_some(StorageLevel::PagedStrings);
         reopened.reopen();
         let outcomes = paged.apply_starting(starts, now_ms, &writes);
         assert!(
@@ -289,9 +294,9 @@ fn only_a_log_entry_enables_the_paging_of_edited_strings() {
     check(None, command("set whole", Some(&large)), (0, Capability::Basic));
     check(None, command("append edited", Some(&large[..ROW_MAX_BYTES])), (0, Capability::Basic));
     check(None, append(), (0, Capability::Basic));
-    check(Some(Layout::Trees), append(), (0, Capability::Trees));
-    check(Some(Layout::PagedStrings), append(), (1, Capability::PagedStrings));
-    check(Some(Layout::Trees), command("set other", Some(&large)), (1, Capability::PagedStrings));
+    check(Some(StorageLevel::Trees), append(), (0, Capability::Trees));
+    check(Some(StorageLevel::PagedStrings), append(), (1, Capability::PagedStrings));
+    check(Some(StorageLevel::Trees), command("set other", Some(&large)), (1, Capability::PagedStrings));
     check(None, command("set edited", Some(&large)), (0, Capability::PagedStrings));
 }
 

@@ -9,7 +9,7 @@ use dkc_base::saved_text;
 use dkc_cluster::backup_node::{
     INPUT_FILES, REPORT_FILE, SECRETS_FILE, SETTINGS_FILE, STATE_DIR, Secrets, Settings, inputs_digest,
 };
-use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::config::{NodeConfig, Role, paths};
 use dkc_platform::durable_file;
 
 use super::state::State;
@@ -42,8 +42,8 @@ fn read(dir: &Path, file: &str) -> io::Result<String> {
 
 impl Node {
     pub(crate) fn load(dir: PathBuf, ui: Ui) -> io::Result<Node> {
-        let text = read(&dir, layout::CONFIG)?;
-        let file = NodeConfig::parse(&text, layout::CONFIG);
+        let text = read(&dir, paths::CONFIG)?;
+        let file = NodeConfig::parse(&text, paths::CONFIG);
         let config = file.map_err(|error| io::Error::other(error.to_string()))?;
         let Role::Slave(role) = config.role else { return Err(io::Error::other("this node is no slave")) };
         let [settings, secrets, mark] = INPUT_FILES.map(|file| read(&dir, file));

@@ -11,7 +11,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
 use crate::operations::ActResult;
-use crate::operations::collection::layout::{OpenCollection, Prefix, entry_key};
+use crate::operations::collection::rows::{OpenCollection, Prefix, entry_key};
 use crate::tree::{Target, Tree};
 use crate::view::View;
 

@@ -2,7 +2,7 @@
 //!
 //! An entry has a key, which is a mark and a name, and a value. A collection keeps its entries in a [`Tree`].
 //! Up to state format 6, each entry had its own row. Such a collection stays usable while `conversion` moves
-//! its entries into a tree in key order. The elements of a list have no keys, so `list::layout` handles them.
+//! its entries into a tree in key order. The elements of a list have no keys, so `list::rows` handles them.
 //!
 //! *Invariant:* entries with keys below `Contents::rows_from` are in the tree, and all others are rows.
 //!
