@@ -68,7 +68,7 @@ pub trait Receive: Send {
         None
     }
 
-    /// Called on each tick on which the request has outlived its timeout and the server is executing commands.
+    /// Called on each tick after the request's timeout on which the server is executing commands.
     fn note_execution(&mut self, _now: Instant) {}
 
     /// Called just before `receive` gets a timeout. `is_leading` is true if the server has recently confirmed

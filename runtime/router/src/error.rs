@@ -6,8 +6,8 @@ pub enum RouteError {
     /// The command was refused. It was not executed and never will be.
     #[error("{0}")]
     Refused(String),
-    /// The command has had no effect, because no server accepted it before the deadline or because it is a read.
-    /// `after_ms` is 0 if the deadline played no part, as after a revocation.
+    /// The command has had no effect, because no server accepted it before the deadline or because it is a
+    /// read. `after_ms` is 0 if the deadline played no part, as after a revocation.
     #[error("{}: {why}", without_effect(*.after_ms, .why))]
     Unreachable { after_ms: u64, why: Why },
     /// The command may or may not have been executed.

@@ -70,8 +70,8 @@ impl Files {
         self.inputs[0].is_file()
     }
 
-    /// Validates the input. Returns the number of records, and the growth of `namespace` if all keys are new. A
-    /// pipe cannot be read twice, so it is skipped.
+    /// Validates the input. Returns the number of records, and the growth of `namespace` if all keys are new.
+    /// A pipe cannot be read twice, so it is skipped.
     pub fn check(&mut self, namespace: &Namespace) -> Result<(u64, Option<Growth>), ImportError> {
         let (mut total, mut growth) = (0, None);
         if self.is_file() {

@@ -93,7 +93,6 @@ pub(crate) fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageErro
 }
 
 /// Writes a placeholder row into an empty store, so that no snapshot of fjall ever has sequence number 0.
-/// Releases up to 0.3.0 take such snapshots after a rollback.
 ///
 /// `SnapshotTracker::gc` in fjall 3.1.14 takes 0 to mean that no snapshot is open. While such a snapshot
 /// exists, the engine loses track of later snapshots, removes their data, and panics when they read again.
