@@ -5,12 +5,33 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// The paths of the IPv4 and IPv6 tables. The second is missing on a host without IPv6.
-pub const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
+const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 
 /// The code of an established connection in the table's state column.
-pub const ESTABLISHED: &str = "01";
+const ESTABLISHED: &str = "01";
 /// The code of a connection whose peer has sent a SYN but has not acknowledged the reply.
 const SYN_RECEIVED: &str = "03";
+
+/// One row of the table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Socket {
+    pub local: SocketAddr,
+    pub remote: SocketAddr,
+    pub is_established: bool,
+    is_half_open: bool,
+    /// The user who owns the socket.
+    pub uid: u32,
+}
+
+impl Socket {
+    /// Parses a row with the columns `sl local_address rem_address st tx:rx tr:when retrnsmt uid …`.
+    pub fn parse(row: &str) -> Option<Socket> {
+        let mut columns = row.split_ascii_whitespace().skip(1);
+        let (local, remote, state) = (address(columns.next()?)?, address(columns.next()?)?, columns.next()?);
+        let (is_established, is_half_open) = (state == ESTABLISHED, state == SYN_RECEIVED);
+        Some(Socket { local, remote, is_established, is_half_open, uid: columns.nth(3)?.parse().ok()? })
+    }
+}
 
 /// Returns the peers with a half-open connection to `port`. Their packets arrive here, but the replies may
 /// not reach them. The result is cached.
@@ -29,15 +50,15 @@ pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
     };
     LAST.lock().get_or_scan(port, Instant::now(), || {
         let before = used();
-        let texts = read();
-        (texts.iter().flat_map(|text| half_open(text, port)).collect(), used().saturating_sub(before))
+        (half_open(read(), port), used().saturating_sub(before))
     })
 }
 
-/// Returns the text of both tables. A host without IPv6 lacks the second one.
-pub fn read() -> [String; 2] {
-    [crate::host::Fact::Sockets.in_file(TABLES[0], Some), std::fs::read_to_string(TABLES[1]).ok()]
-        .map(Option::unwrap_or_default)
+/// Returns the sockets of both tables.
+pub fn read() -> Vec<Socket> {
+    let tables =
+        [crate::host::Fact::Sockets.in_file(TABLES[0], Some), std::fs::read_to_string(TABLES[1]).ok()];
+    tables.iter().flatten().flat_map(|table| table.lines().filter_map(Socket::parse)).collect()
 }
 
 /// The last scan's port, expiry time and result. A scan is expensive, because the kernel prints every socket.
@@ -69,15 +90,9 @@ impl CachedScan {
     }
 }
 
-/// Finds the half-open connections in a table with the columns `sl local_address rem_address st …`.
-fn half_open(text: &str, port: u16) -> BTreeSet<IpAddr> {
-    let connecting = |line: &str| {
-        let mut columns = line.split_ascii_whitespace().skip(1);
-        let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);
-        let is_connecting = state == SYN_RECEIVED && address(local)?.port() == port;
-        is_connecting.then(|| address(remote).map(|remote| remote.ip()))?
-    };
-    text.lines().skip(1).filter_map(connecting).collect()
+fn half_open(sockets: impl IntoIterator<Item = Socket>, port: u16) -> BTreeSet<IpAddr> {
+    let connecting = sockets.into_iter().filter(|socket| socket.is_half_open && socket.local.port() == port);
+    connecting.map(|socket| socket.remote.ip()).collect()
 }
 
 /// Parses an address from the table. The kernel prints each 32-bit word of the IP address as a hexadecimal
@@ -105,9 +120,10 @@ mod tests {
             0: 0B004D0A:1F54 0D004D0A:C350 03 00000000:00000000 01:00000064 00000002     0        0 0 1 0\n\
             1: 0B004D0A:1F54 0C004D0A:C351 01 00000000:00000000 00:00000000 00000000   999        0 6 1 0\n\
             2: 0B004D0A:1F55 0E004D0A:C352 03 00000000:00000000 01:00000064 00000002     0        0 0 1 0\n";
-        let from: Vec<String> = half_open(text, 8020).iter().map(ToString::to_string).collect();
+        let from: Vec<String> =
+            half_open(text.lines().filter_map(Socket::parse), 8020).iter().map(ToString::to_string).collect();
         assert_eq!(from, ["10.77.0.13"]);
-        assert!(half_open("", 8020).is_empty());
+        assert_eq!(Socket::parse(""), None);
     }
 
     #[test]

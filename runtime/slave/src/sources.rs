@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_platform::socket_table::{self, ESTABLISHED, address};
+use dkc_platform::socket_table::{self, Socket};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -135,27 +135,16 @@ impl Sources {
 
 /// Returns the client address and the user id of each local connection to these listeners.
 fn connection_owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
-    let mut owners = HashMap::new();
-    for text in socket_table::read() {
-        let clients = text.lines().skip(1).filter_map(|line| parse_socket_line(line, listeners));
-        owners.extend(clients);
-    }
-    owners
+    socket_table::read().into_iter().filter_map(|socket| client_of(socket, listeners)).collect()
 }
 
-/// Parses a line of the kernel's table, `sl local_address rem_address st tx:rx tr:when retrnsmt uid …`.
 /// Returns the address and user id if the socket is a client, that is, if its remote address is a listener.
-fn parse_socket_line(line: &str, listeners: &[SocketAddr]) -> Option<(SocketAddr, u32)> {
-    let mut columns = line.split_ascii_whitespace().skip(1);
-    let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);
-    let remote = address(remote)?;
+fn client_of(socket: Socket, listeners: &[SocketAddr]) -> Option<(SocketAddr, u32)> {
+    let Socket { local, remote, uid, is_established, .. } = socket;
     let is_remote = |listener: &SocketAddr| {
         listener.port() == remote.port() && (listener.ip().is_unspecified() || listener.ip() == remote.ip())
     };
-    if state != ESTABLISHED || !listeners.iter().any(is_remote) {
-        return None;
-    }
-    Some((address(local)?, columns.nth(3)?.parse().ok()?))
+    (is_established && listeners.iter().any(is_remote)).then_some((local, uid))
 }
 
 #[cfg(test)]
@@ -178,7 +167,7 @@ mod tests {
     #[test]
     fn the_kernels_socket_table_gives_the_user_of_a_connection() {
         let listener: SocketAddr = "127.0.0.1:11211".parse().unwrap();
-        let parse_line = |line: &str| parse_socket_line(line, &[listener]);
+        let parse_line = |line: &str| client_of(Socket::parse(line)?, &[listener]);
         let client = "   3: 0100007F:CF3A 0100007F:2BCB 01 00000000:00000000 00:00000000 00000000  1000        0 5 1 0";
         assert_eq!(parse_line(client), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
         assert_eq!(parse_line(&client.replace(" 01 ", " 06 ")), None, "it is closed");
@@ -187,7 +176,7 @@ mod tests {
         let mapped = client.replace("0100007F", "0000000000000000FFFF00000100007F");
         assert_eq!(parse_line(&mapped), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
         assert_eq!(parse_line("nonsense"), None);
-        let anywhere = parse_socket_line(client, &["0.0.0.0:11211".parse().unwrap()]);
+        let anywhere = client_of(Socket::parse(client).unwrap(), &["0.0.0.0:11211".parse().unwrap()]);
         assert_eq!(anywhere, Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use dkc_cluster::config::Protocol;
-use dkc_platform::socket_table::{ESTABLISHED, TABLES, address};
+use dkc_platform::socket_table;
 
 use crate::lab::{Lab, Server, wait_for};
 use crate::slave::Application;
@@ -34,14 +34,9 @@ fn blocked_clients_that_wait_in_the_slave_time_out_or_get_their_elements() {
 /// Counts the connections to a server in the kernel's table, because the server's status omits lanes.
 fn connections_to(server: &Server) -> usize {
     let listen: SocketAddr = server.entry.address.to_string().parse().expect("an IP address");
-    let table = std::fs::read_to_string(TABLES[0]).expect("the socket table");
-    let clients = table.lines().skip(1).filter_map(|line| {
-        let mut columns = line.split_ascii_whitespace().skip(1);
-        let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);
-        (state == ESTABLISHED && address(remote) == Some(listen)).then_some(local)
-    });
+    let clients = socket_table::read().into_iter().filter(|it| it.is_established && it.remote == listen);
     // The kernel may repeat a line if the table changes during the read.
-    clients.collect::<BTreeSet<_>>().len()
+    clients.map(|socket| socket.local).collect::<BTreeSet<_>>().len()
 }
 
 #[test]
