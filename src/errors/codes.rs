@@ -173,6 +173,9 @@ codes! {
     TOO_MANY_REPLICAS = 406, Refused,
         "Two replicas of the same data never share a server, so there cannot be more replicas than servers.",
         "同じデータの複製が同一サーバに置かれることはないため、複製数はサーバ数を超えられません。";
+    OPEN_PAIR = inventory, Refused,
+        "Every pair that reaches this namespace has a password. A pair without one would let each user of its host read and change the keys. Add --password, or add --no-password if you want that.",
+        "この名前空間に到達するペアにはすべてパスワードがあります。パスワードのないペアを追加すると、そのホストの全ユーザーがキーを読み書きできます。--password を指定するか、意図的な場合は --no-password を指定してください。";
     FIXED = inventory, Refused,
         "This is fixed once the cluster is founded or the node is installed; the error shows the reason.",
         "クラスタの形成後、またはノードの配置後は変更できません。理由が表示されます。";

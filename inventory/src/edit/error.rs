@@ -1,6 +1,6 @@
 //! Defines the errors of inventory edits, with their codes and their advice for the operator.
 
-use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, SlaveId};
+use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, Namespace, NodeAddress, SlaveId};
 
 use crate::wanted::names::unknown_name_advice;
 use crate::wording::error_ids;
@@ -122,6 +122,12 @@ pub enum EditError {
         /// The listen address that the operator typed.
         listen: String,
     },
+    /// DKC-E0410: a pair without a password would reach keys that so far need one.
+    #[error("the keys of {namespace} need a password, and the pair has none")]
+    OpenPair {
+        /// The pair's namespace.
+        namespace: Namespace,
+    },
     /// DKC-E0210: a value is invalid.
     #[error("invalid {what}: {rule}")]
     BadValue {
@@ -194,6 +200,7 @@ impl EditError {
             ListenTaken { .. } => error_ids::LISTEN_TAKEN,
             TooFewHosts { .. } => error_ids::TOO_FEW_HOSTS,
             NotLoopback { .. } => error_ids::NOT_LOOPBACK,
+            OpenPair { .. } => error_ids::OPEN_PAIR,
             Fixed { .. } => error_ids::FIXED,
             Deployed { .. } => error_ids::DEPLOYED,
             BadValue { .. } => error_ids::BAD_VALUE,
@@ -218,6 +225,7 @@ impl EditError {
                         .into(),
                 ]
             }
+            OpenPair { .. } => vec!["every user of the pair's host could read and change them".into()],
             Fixed { why, .. } => vec![(*why).into()],
             Deployed { .. } => vec!["its files and running processes would stay there".into()],
             _ => Vec::new(),
@@ -267,6 +275,11 @@ impl EditError {
                 "--listen /path/of/a.sock".into(),
                 Remedy::Add(vec!["--password".into()])
                     .described("or add --password: applications then use TLS and a password"),
+            ],
+            OpenPair { .. } => vec![
+                Remedy::Add(vec!["--password".into()])
+                    .described("add --password: applications then use TLS and a new password"),
+                "or add --no-password, if the pair is meant to be open".into(),
             ],
             Deployed { remove, .. } => vec![
                 remove.into(),

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
+use dkc_base::ids::{ClusterName, Namespace, NodeAddress, SlaveId};
 use dkc_cluster::config::{
     Emulation, Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites,
 };
@@ -37,6 +37,8 @@ pub struct RegisterPair {
     pub cache: Option<PairCache>,
     /// The hash of a new password. If the pair already exists with a password, it keeps the old one.
     pub password: Option<PasswordHash>,
+    /// Whether the pair may lack a password although all other pairs of its namespace have one.
+    pub may_be_open: bool,
     /// The kind of Redis deployment that the pair presents to its clients.
     pub emulate: Option<Emulation>,
     /// Whether the pair is [atomic](Pair::atomic).
@@ -68,6 +70,8 @@ pub struct ModifyPair {
     pub cache: Change<PairCache>,
     /// The hash of a new password. A reset turns off both the password and TLS.
     pub password: Change<PasswordHash>,
+    /// Whether the pair may lack a password although all other pairs of its new namespace have one.
+    pub may_be_open: bool,
     /// The step of a password rotation.
     pub old_password: OldPassword,
     /// The kind of Redis deployment that the pair presents to its clients.
@@ -114,6 +118,9 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     }
     check_listen(&pair)?;
     check_free(inventory, request.id, &pair.listen)?;
+    if !request.may_be_open {
+        check_protection(inventory, &slave.cluster, &pair)?;
+    }
     let shared_with = adopt_password(inventory, &slave.cluster, request.id, &mut pair);
     let (mut after, mut lines) = (inventory.clone(), deploy_note(slave, request.id));
     lines.extend(database_notes(inventory, slave, &pair));
@@ -131,6 +138,21 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
         )
     }));
     Ok(EditOutcome::from(inventory, after, lines))
+}
+
+/// Refuses a pair without a password if every pair that reaches its keys so far has one. A Redis pair also
+/// reaches the namespaces of its databases.
+fn check_protection(inventory: &Inventory, cluster: &ClusterName, pair: &Pair) -> Result<(), EditError> {
+    let namespace = inventory.serving_namespace(cluster, &pair.namespace);
+    let reaches =
+        |other: &&Pair| other.namespace == namespace || other.other_databases().any(|name| name == namespace);
+    let mut others = inventory.pairs_of(cluster).filter(reaches).peekable();
+    let is_protected = others.peek().is_some() && others.all(|other| other.password_sha256.is_some());
+    if is_protected && pair.password_sha256.is_none() {
+        Err(EditError::OpenPair { namespace })
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns a note if only some of the pairs for a namespace and protocol have an upstream. The others would
@@ -298,6 +320,9 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOu
     check_listen(&pair)?;
     pair.protocol = request.protocol.unwrap_or(pair.protocol);
     pair.namespace = request.namespace.clone().unwrap_or(pair.namespace);
+    if pair.namespace != present.pairs[index].namespace && !request.may_be_open {
+        check_protection(inventory, &present.cluster, &pair)?;
+    }
     let mut address = pair.upstream.as_ref().map(|upstream| upstream.address.clone());
     request.upstream.apply_optional(&mut address);
     // Drop the old credentials if the upstream changes, so that a password is never sent to another server.

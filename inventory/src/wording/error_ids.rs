@@ -25,6 +25,7 @@ pub const NOT_LOOPBACK: &str = "DKC-E0405";
 pub const FIXED: &str = "DKC-E0407";
 pub const DEPLOYED: &str = "DKC-E0408";
 pub const TOO_FEW_HOSTS: &str = "DKC-E0409";
+pub const OPEN_PAIR: &str = "DKC-E0410";
 pub const FOREIGN_ROOT: &str = "DKC-E0420";
 pub const ROOT_NOT_WRITABLE: &str = "DKC-E0421";
 pub const ARCHITECTURE: &str = "DKC-E0422";

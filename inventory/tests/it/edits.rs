@@ -473,3 +473,41 @@ fn ids_are_the_smallest_free_and_node_ids_are_never_used_again() {
     assert_eq!((ids, inventory.clusters[&c0].next_node_id.0), (vec![1, 2, 3], 4));
     assert!(inventory.server(&c0, MemberNo(2)).is_some_and(|server| server.is_founder));
 }
+
+#[test]
+fn keys_that_need_a_password_get_an_open_pair_only_on_request() {
+    let pair = |listen: &str, namespace: &str| RegisterPair {
+        listen: Some(listen.into()),
+        namespace: namespace.parse().ok(),
+        ..pair_request(0)
+    };
+    let (protocol, password) =
+        (Some(dkc_cluster::config::Protocol::Redis), Some(PasswordHash::of(b"secret")));
+    let shop = RegisterPair { protocol, password, ..pair("127.0.0.1:7000", "{shop}") };
+    let protected = edit::register_pair(&three_servers(), &shop).unwrap().inventory;
+    let is_refused = |result: Result<EditOutcome, EditError>| match result {
+        Err(EditError::OpenPair { .. }) => true,
+        other => !other.unwrap().is_changed,
+    };
+    for (listen, namespace, want) in [
+        ("127.0.0.1:7001", "{shop}", true),
+        ("/run/shop.sock", "{shop}", true),
+        ("127.0.0.1:7001", "{shop}-15", true),
+        ("127.0.0.1:7001", "{shop}-16", false),
+        ("127.0.0.1:7001", "shop", false),
+    ] {
+        let request = pair(listen, namespace);
+        assert_eq!(is_refused(edit::register_pair(&protected, &request)), want, "{listen} {namespace}");
+        assert!(!is_refused(edit::register_pair(&protected, &RegisterPair { may_be_open: true, ..request })));
+        for may_be_open in [false, true] {
+            let listen = Some(protected.slaves[&SlaveId(0)].pairs[0].listen.clone());
+            let namespace = namespace.parse().ok();
+            let moved =
+                edit::ModifyPair { id: SlaveId(0), listen, namespace, may_be_open, ..Default::default() };
+            assert_eq!(is_refused(edit::modify_pair(&protected, &moved)), want && !may_be_open);
+        }
+    }
+    let first_open = RegisterPair { may_be_open: true, ..pair("127.0.0.1:7001", "{shop}") };
+    let opened = edit::register_pair(&protected, &first_open).unwrap().inventory;
+    assert!(!is_refused(edit::register_pair(&opened, &pair("127.0.0.1:7002", "{shop}"))));
+}

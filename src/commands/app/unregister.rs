@@ -1,12 +1,16 @@
 //! `unregister app` closes an application's pairs on all its hosts. Its keys stay.
 
-use dkc_inventory::{edit, planning};
+use dkc_base::text::join;
+use dkc_inventory::edit::{self, App};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::planning;
 
 use super::{NamedApp, syntax};
 use crate::commands::backup_setup;
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
+use crate::ui::word;
 use crate::words::applications::{name_of, slaves_of};
 use crate::words::syntax::Mark;
 
@@ -34,10 +38,29 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     request.allow_silent = false;
     let mut plan = planning::remove_application(&edited.inventory, &observed, &request, &changed)
         .map_err(operation::refused(VERB))?;
-    let (name, hosts) = (name_of(&app.namespace), inventory.hosts_of(slaves_of(&inventory, &app)));
+    let name = name_of(&app.namespace);
     plan.impact
         .push(format!("{name} loses its connections; its keys stay in the namespace {}", app.namespace));
-    plan.undo = format!("register app {name} -n {} --on {}", app.cluster, dkc_base::text::join(hosts, " "));
+    plan.undo = undo_line(&inventory, &app);
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await
+}
+
+/// Returns the command that serves the same keys again, with the same address and protection.
+fn undo_line(inventory: &Inventory, app: &App) -> String {
+    let (hosts, pairs) = (inventory.hosts_of(slaves_of(inventory, app)), app.pairs(inventory));
+    let name = word(name_of(&app.namespace));
+    let mut line = format!("register app {name} -n {} --on {}", app.cluster, join(hosts, " "));
+    if app.namespace.tag().is_none() {
+        line += " --spread";
+    }
+    let Some(&(id, first)) = pairs.first() else { return line };
+    if pairs.iter().all(|(_, pair)| pair.listen == first.listen) {
+        line += &format!(" --listen {}", word(&first.listen));
+    }
+    match first.password_sha256 {
+        None => line,
+        Some(_) if inventory.allows_no_tls(id, first) => line + " --password",
+        Some(_) => line + " --tls",
+    }
 }

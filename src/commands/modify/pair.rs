@@ -32,6 +32,9 @@ pub struct Args {
     /// closed
     #[arg(long, requires = "password", conflicts_with = "reset")]
     pub keep_old_password: bool,
+    /// With --namespace, serve its keys without a password, although all its other pairs have one
+    #[arg(long, requires = "namespace", conflicts_with = "password")]
+    pub no_password: bool,
     /// Protocol for applications
     #[arg(long, value_name = "PROTOCOL", value_parser = protocol())]
     pub protocol: Option<Protocol>,
@@ -92,6 +95,7 @@ pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError>
             password.as_ref().map(NewPassword::hash),
             args.reset.contains(&Field::Password),
         ),
+        may_be_open: args.no_password,
         old_password: match (args.keep_old_password, args.reset.contains(&Field::OldPassword)) {
             (true, _) => OldPassword::Keep,
             (false, true) => OldPassword::Drop,

@@ -44,6 +44,7 @@ impl RedisPair {
             listen: Some(self.listen.clone()),
             protocol: Some(Protocol::Redis),
             namespace: Some(namespace()),
+            may_be_open: true,
             ..RegisterPair::default()
         };
         let added = edit::register_pair(inventory, &request)?.inventory;

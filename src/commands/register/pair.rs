@@ -35,6 +35,9 @@ pub struct Args {
     /// loopback or a Unix socket
     #[arg(long)]
     pub password: bool,
+    /// Serve the keys without a password, although all other pairs of the namespace have one
+    #[arg(long, conflicts_with = "password")]
+    pub no_password: bool,
     /// Protocol for applications (default: memcache)
     #[arg(long, value_name = "PROTOCOL", value_parser = protocol())]
     pub protocol: Option<Protocol>,
@@ -246,6 +249,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         staleness_max_ms: args.near.staleness_max_ms().given(),
         cache: args.near.cache().given(),
         password: password.as_ref().map(NewPassword::hash),
+        may_be_open: args.no_password,
         emulate: args.emulate,
         is_atomic: args.atomic,
     };

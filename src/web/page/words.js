@@ -154,6 +154,7 @@ const JAPANESE = new Map(
     "New listen address": "新しい待ち受けアドレス",
     "All keys in one slot (for scripts and job queues)":
       "全キーを 1 スロットに配置（スクリプトとジョブキュー用）",
+    "Open, although the other pairs have a password": "他のペアにパスワードがあっても、パスワードなしで公開",
     "Keys spread over all servers (for much data)": "キーを全サーバーに分散（大量のデータ用）",
     Pair: "ペア",
     "List pairs": "ペア一覧",
