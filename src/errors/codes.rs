@@ -176,6 +176,9 @@ codes! {
     OPEN_PAIR = inventory, Refused,
         "Every pair that reaches this namespace has a password. A pair without one would let each user of its host read and change the keys. Add --password, or add --no-password if you want that.",
         "この名前空間に到達するペアにはすべてパスワードがあります。パスワードのないペアを追加すると、そのホストの全ユーザーがキーを読み書きできます。--password を指定するか、意図的な場合は --no-password を指定してください。";
+    SHARED_KEYS = inventory, Refused,
+        "The Redis databases 1 to 15 of a namespace NAME are the namespaces NAME-1 to NAME-15. An application with such a name would share its keys with another, and FLUSHALL of one would erase both. Choose another name.",
+        "名前空間 NAME の Redis データベース 1 から 15 は、名前空間 NAME-1 から NAME-15 です。そのような名前のアプリケーションは他のアプリケーションとキーを共有し、一方の FLUSHALL で両方が消去されます。別の名前を選んでください。";
     FIXED = inventory, Refused,
         "This is fixed once the cluster is founded or the node is installed; the error shows the reason.",
         "クラスタの形成後、またはノードの配置後は変更できません。理由が表示されます。";

@@ -161,12 +161,25 @@ fn new_pair(
     let Some((_, first)) = app.pairs(inventory).first().copied() else {
         let listen = listen.unwrap_or_else(|| free_address(inventory, observed, &request.hosts).to_string());
         let pair = Pair::new(listen, Protocol::Redis, app.namespace.clone());
+        check_own_keys(inventory, &app.cluster, &pair)?;
         return Ok(Pair { password_sha256: request.password, ..pair });
     };
     if request.password.is_some() && first.password_sha256.is_none() {
         return Err(app.differs("currently: no password".into(), app.modify_command() + " --password"));
     }
     Ok(Pair { listen: listen.unwrap_or_else(|| first.listen.clone()), ..first.clone() })
+}
+
+/// Refuses the first pair of an application if another pair has its namespace as a database, or serves one of
+/// its databases.
+fn check_own_keys(inventory: &Inventory, cluster: &ClusterName, new: &Pair) -> Result<(), EditError> {
+    let mut both_ways = inventory.pairs_of(cluster).flat_map(|other| [(other, new), (new, other)]);
+    match both_ways.find(|(owner, user)| owner.other_databases().any(|name| name == user.namespace)) {
+        Some((owner, user)) => {
+            Err(EditError::SharedKeys { database: user.namespace.clone(), owner: owner.namespace.clone() })
+        }
+        None => Ok(()),
+    }
 }
 
 /// Checks the address of a new pair. `others` are the application's pairs on other hosts.
@@ -313,6 +326,26 @@ mod tests {
         assert_eq!(addresses("shop"), ["127.0.0.1:6381"; 3]);
         assert_eq!(addresses("blog"), ["127.0.0.1:6382"; 2]);
         assert_eq!(passwords(&grown, "shop"), [[hash("one"), None]; 3]);
+    }
+
+    #[test]
+    fn no_application_is_a_database_of_another() {
+        for (first, second, is_shared) in [
+            ("site", "site-2", true),
+            ("site-15", "site", true),
+            ("{site}", "{site}-1", true),
+            ("site", "site-16", false),
+            ("site", "site-02", false),
+            ("{site}", "{site-2}", false),
+        ] {
+            let with_first = register(&cluster(), [first, "a", "", ""]).unwrap();
+            let refusal = register(&with_first, [second, "b", "", ""]).err();
+            assert_eq!(
+                refusal.map(|error| error.code()),
+                is_shared.then_some("DKC-E0411"),
+                "{first}, {second}"
+            );
+        }
     }
 
     #[test]

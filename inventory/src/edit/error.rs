@@ -128,6 +128,14 @@ pub enum EditError {
         /// The pair's namespace.
         namespace: Namespace,
     },
+    /// DKC-E0411: a new application would share a Redis database with another namespace.
+    #[error("{database} is a Redis database of {owner}, so the two would share their keys")]
+    SharedKeys {
+        /// The namespace that both would use.
+        database: Namespace,
+        /// The namespace of database 0.
+        owner: Namespace,
+    },
     /// DKC-E0210: a value is invalid.
     #[error("invalid {what}: {rule}")]
     BadValue {
@@ -201,6 +209,7 @@ impl EditError {
             TooFewHosts { .. } => error_ids::TOO_FEW_HOSTS,
             NotLoopback { .. } => error_ids::NOT_LOOPBACK,
             OpenPair { .. } => error_ids::OPEN_PAIR,
+            SharedKeys { .. } => error_ids::SHARED_KEYS,
             Fixed { .. } => error_ids::FIXED,
             Deployed { .. } => error_ids::DEPLOYED,
             BadValue { .. } => error_ids::BAD_VALUE,
@@ -226,6 +235,7 @@ impl EditError {
                 ]
             }
             OpenPair { .. } => vec!["every user of the pair's host could read and change them".into()],
+            SharedKeys { owner, database } => vec![format!("FLUSHALL of {owner} would erase {database}")],
             Fixed { why, .. } => vec![(*why).into()],
             Deployed { .. } => vec!["its files and running processes would stay there".into()],
             _ => Vec::new(),
@@ -281,6 +291,7 @@ impl EditError {
                     .described("add --password: applications then use TLS and a new password"),
                 "or add --no-password, if the pair is meant to be open".into(),
             ],
+            SharedKeys { .. } => vec!["choose another name for the application".into()],
             Deployed { remove, .. } => vec![
                 remove.into(),
                 Remedy::Add(vec!["--forget".into()]).described("or add --forget and clean up by hand"),

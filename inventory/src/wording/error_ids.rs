@@ -26,6 +26,7 @@ pub const FIXED: &str = "DKC-E0407";
 pub const DEPLOYED: &str = "DKC-E0408";
 pub const TOO_FEW_HOSTS: &str = "DKC-E0409";
 pub const OPEN_PAIR: &str = "DKC-E0410";
+pub const SHARED_KEYS: &str = "DKC-E0411";
 pub const FOREIGN_ROOT: &str = "DKC-E0420";
 pub const ROOT_NOT_WRITABLE: &str = "DKC-E0421";
 pub const ARCHITECTURE: &str = "DKC-E0422";
