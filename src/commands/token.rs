@@ -23,13 +23,14 @@ use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
 use super::backup::time_of;
-use crate::errors::{CommandError, codes};
+use crate::errors::{CommandError, codes, remedy};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::partner::observe_pair;
 use crate::execution::session::Session;
 use crate::local::authority::{self, Authority};
 use crate::local::store::holder;
 use crate::ui::{Format, Listing};
+use crate::words::applications;
 use crate::words::arguments::{OptionalCluster, parse_duration};
 use crate::words::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::words::syntax::{Mark, Syntax};
@@ -169,6 +170,7 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
         return Err(CommandError::unchanged(&codes::USAGE, message));
     }
     let (cluster, inventory, observed) = observe_cluster(session, &args.of, "token issue").await?;
+    check_applications(&inventory, &observed, &cluster, &args.namespace)?;
     let (token, hash) = new_token(session, &inventory, &observed, &cluster)?;
     let ttl = args.reusable_for.unwrap_or(args.ttl);
     namespaces.order();
@@ -195,6 +197,39 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
         print(session, &token, &new);
     }
     Ok(())
+}
+
+/// Refuses a namespace that only looks like that of an application, such as `shop` for `{shop}`. The token's
+/// slaves would see none of the application's keys and locks. A namespace of earlier tokens is in use.
+fn check_applications(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    namespaces: &[Namespace],
+) -> Result<(), CommandError> {
+    let earlier = enrolled::tokens(inventory, observed, cluster);
+    let is_in_use = |name: &Namespace| {
+        earlier.iter().any(|view| {
+            let of_tokens = view.tokens.iter().map(|token| &token.namespaces);
+            of_tokens
+                .chain(view.enrolled.values().map(|slave| &slave.namespaces))
+                .any(|all| all.contains(name))
+        })
+    };
+    let missed = |name| Some((name, applications::missed_by(inventory, cluster, name)?));
+    let Some((name, app)) = namespaces.iter().filter(|name| !is_in_use(name)).find_map(missed) else {
+        return Ok(());
+    };
+    let (application, own) = (applications::name_of(&app.namespace), app.namespace.as_str());
+    Err(CommandError::unchanged(
+        &codes::REFUSED,
+        format!("{application} has its keys in {own}, not in {name}"),
+    )
+    .cause("the token's slaves would see none of them")
+    .next(match namespaces {
+        [_] => remedy::set("--namespace", own, "name the application's namespace"),
+        _ => remedy::replace(name.as_str(), [own]),
+    }))
 }
 
 /// Generates a token that names the cluster's current servers and authorities. If no server reported a ring,

@@ -166,6 +166,8 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
     loopback.dkc("data blog export").ok().never_says("lacks");
     loopback.dkc("-c 'use shop; data print cart'").ok().says("full").never_says("warning");
     loopback.dkc("-c 'use namespace shop; data count'").ok().says("shop is another namespace than {shop}");
+    loopback.dkc("token issue --namespace shop --yes").exits(4).says("--namespace '{shop}'");
+    loopback.ok("token issue --namespace {shop} --yes");
     loopback.dkc("modify app shop --quota 64MiB:lru --yes").ok().never_says("other pending changes");
     loopback.ok("modify config -c c0 log_level=warn");
     loopback.dkc("modify app blog --quota 32MiB --yes").ok().says("other pending changes of c0-0");
