@@ -183,3 +183,25 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
     loopback.exits("unregister app blog --yes", 3);
     loopback.dkc("data print --namespace {shop} cart").ok().says("full");
 }
+
+#[test]
+fn a_slave_with_many_applications_serves_their_databases_after_a_restart() {
+    let loopback = Loopback::running(1);
+    let sockets = tempfile::tempdir().expect("a directory");
+    let socket = |number: u32| sockets.path().join(format!("{number}.sock"));
+    let pair = |number| {
+        let name = format!("customer-{number:04}-production-eu-central-sessions");
+        let listen = socket(number);
+        format!(
+            "register pair --id 0 --protocol redis --spread --namespace {name} --listen {}",
+            listen.display()
+        )
+    };
+    let pairs = Vec::from_iter((0..75).map(pair)).join("; ");
+    loopback.ok(&format!("-c 'register slave -n c0 --host 127.0.0.1 --id 0; {pairs}'"));
+    loopback.ok("--yes -c 'deploy -n c0; start slave --id 0; restart slave --id 0'");
+    loopback.ok("deploy --dry-run --exit-code");
+    let mut client = std::os::unix::net::UnixStream::connect(socket(74)).expect("a connection");
+    client.write_all(b"SELECT 15\r\nINCR n\r\nQUIT\r\n").expect("sent");
+    assert_eq!(std::io::read_to_string(client).expect("replies"), "+OK\r\n:1\r\n+OK\r\n");
+}

@@ -6,8 +6,10 @@
 //! *Invariant:* a renewed certificate differs from its predecessor only in its key and its validity period.
 //! It names the same holder and grants the same access.
 
+use std::collections::BTreeSet;
+
 use dkc_base::ids::{BadWord, ClusterId, Namespace, NodeUuid};
-use dkc_base::ordering::Order;
+use dkc_base::ordering::{Gather, Order};
 use sha2::{Digest, Sha256};
 
 use crate::config::DATABASES;
@@ -35,10 +37,16 @@ pub const REQUEST_MAX_BYTES: usize = 4096;
 /// of the servers.
 pub const BACKUP_URI: &str = "dkc-grant:backup";
 
+/// The room for namespaces in a certificate. TLS libraries refuse a chain of more than 64 KiB.
+const NAMESPACE_URIS_MAX_BYTES: usize = 62_000;
+
 const DAY_S: i64 = 86_400;
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 const NAMESPACE_SCHEME: &str = "dkc-namespace:";
+/// The URI that adds the databases 1 to 15 of the namespace before it. A server of 0.5.0 ignores it, and so
+/// allows only database 0.
+const DATABASES_URI: &str = "dkc-databases:";
 const ACCESS_SCHEME: &str = "dkc-access:";
 
 /// Returns only the certificates of a PEM text, without any private key.
@@ -92,11 +100,42 @@ pub fn holder_of_uri(uri: &str) -> Option<(ClusterId, CertificateRole, NodeUuid)
 }
 
 /// Returns the SAN URIs that restrict a slave to these namespaces. There is always at least one URI, so that
-/// an empty list does not mean unrestricted access.
+/// an empty list does not mean unrestricted access. Databases are abbreviated only if the list is
+/// otherwise too long for a certificate.
 pub fn namespace_uris<'a>(namespaces: impl IntoIterator<Item = &'a Namespace>) -> Vec<String> {
-    let uris: Vec<String> =
-        namespaces.into_iter().map(|namespace| format!("{NAMESPACE_SCHEME}{namespace}")).collect();
-    if uris.is_empty() { vec![NAMESPACE_SCHEME.to_owned()] } else { uris }
+    let namespaces = Vec::from_iter(namespaces);
+    let uri = |namespace: &Namespace| format!("{NAMESPACE_SCHEME}{namespace}");
+    let plain = Vec::from_iter(namespaces.iter().copied().map(uri));
+    if plain.is_empty() {
+        return vec![NAMESPACE_SCHEME.to_owned()];
+    }
+    if fit_into_certificate(&plain) {
+        return plain;
+    }
+    let mut left: BTreeSet<&Namespace> = namespaces.into_iter().gather();
+    let mut uris = Vec::new();
+    // A namespace sorts before its databases.
+    while let Some(namespace) = left.pop_first() {
+        uris.push(uri(namespace));
+        let databases = other_databases(namespace).unwrap_or_default();
+        if !databases.is_empty() && databases.iter().all(|database| left.contains(database)) {
+            for database in &databases {
+                left.remove(database);
+            }
+            uris.push(DATABASES_URI.to_owned());
+        }
+    }
+    uris
+}
+
+/// Returns whether a certificate with these URIs of namespaces is small enough for a TLS handshake.
+pub fn fit_into_certificate(uris: &[String]) -> bool {
+    // Each URI has a tag and a length.
+    uris.iter().map(|uri| uri.len() + 2).sum::<usize>() <= NAMESPACE_URIS_MAX_BYTES
+}
+
+fn other_databases(namespace: &Namespace) -> Result<Vec<Namespace>, BadWord> {
+    (1..DATABASES).map(|number| namespace.database(number)).collect()
 }
 
 /// Returns the namespaces to which these SAN URIs restrict a certificate, or `None` if they do not restrict
@@ -104,11 +143,13 @@ pub fn namespace_uris<'a>(namespaces: impl IntoIterator<Item = &'a Namespace>) -
 pub fn namespaces_of_uris<'a>(
     uris: impl IntoIterator<Item = &'a str>,
 ) -> Result<Option<Vec<Namespace>>, BadWord> {
-    let mut bound = None;
-    for name in uris.into_iter().filter_map(|uri| uri.strip_prefix(NAMESPACE_SCHEME)) {
-        let namespaces: &mut Vec<Namespace> = bound.get_or_insert_default();
-        if !name.is_empty() {
-            namespaces.push(name.parse()?);
+    let (mut bound, mut previous) = (None::<Vec<Namespace>>, None::<Namespace>);
+    for uri in uris {
+        if let Some(namespace) = previous.take().filter(|_| uri == DATABASES_URI) {
+            bound.get_or_insert_default().extend(other_databases(&namespace)?);
+        } else if let Some(name) = uri.strip_prefix(NAMESPACE_SCHEME) {
+            previous = (!name.is_empty()).then(|| name.parse()).transpose()?;
+            bound.get_or_insert_default().extend(previous.clone());
         }
     }
     Ok(bound)
@@ -222,6 +263,32 @@ mod tests {
         check(format!("dkc://{UUID}/server"), false);
         check(format!("http://{UUID}/server/{UUID}"), false);
         check("dkc://x/server/y".into(), false);
+    }
+
+    #[test]
+    fn the_databases_of_many_applications_are_abbreviated_and_grant_nothing_else() {
+        let names = |count: u32| {
+            let stems =
+                (0..count).map(|number| format!("customer-{number:04}-production-eu-central-sessions"));
+            let stems = stems.map(|stem| stem.parse::<Namespace>().unwrap());
+            let mut all: BTreeSet<Namespace> = stems
+                .flat_map(|stem| (0..DATABASES).map(move |number| stem.database(number).unwrap()))
+                .collect();
+            // Another pair has this database.
+            all.pop_last();
+            all
+        };
+        for (count, is_abbreviated, fits) in
+            [(10, false, true), (75, true, true), (500, true, true), (900, true, false)]
+        {
+            let (wanted, uris) = (names(count), namespace_uris(&names(count)));
+            assert_eq!((uris.len() < wanted.len(), fit_into_certificate(&uris)), (is_abbreviated, fits));
+            let granted = namespaces_of_uris(uris.iter().map(String::as_str)).unwrap().unwrap();
+            assert_eq!(namespace_uris(&granted), uris, "a renewal keeps them");
+            assert!(granted.len() == wanted.len() && BTreeSet::from_iter(granted) == wanted);
+        }
+        let stray = ["dkc-namespace:a", "dkc://x", DATABASES_URI, "dkc-namespace:", DATABASES_URI];
+        assert_eq!(namespaces_of_uris(stray), Ok(Some(vec!["a".parse().unwrap()])));
     }
 
     #[test]

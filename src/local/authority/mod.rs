@@ -74,6 +74,8 @@ pub enum AuthorityError {
     Exposed { path: PathBuf },
     #[error("certificate of {what}: {source}")]
     Certificate { what: String, source: rcgen::Error },
+    #[error("the slave has more namespaces than fit into its certificate; move some pairs to another slave")]
+    TooManyNamespaces,
     #[error("invalid certificate {path}: {reason}")]
     Unreadable { path: PathBuf, reason: String },
 }
@@ -369,6 +371,15 @@ mod tests {
         let certificate = pem.parse_x509().unwrap();
         let names = certificate.subject_alternative_name().unwrap().unwrap();
         names.value.general_names.iter().map(|name| name.to_string()).collect()
+    }
+
+    #[test]
+    fn no_certificate_is_issued_that_is_too_large_for_a_handshake() {
+        let root = tempfile::tempdir().unwrap();
+        let authority = Authority::make(root.path(), &"c0".parse().unwrap(), id(1), false).unwrap();
+        let names = Vec::from_iter((0..3_000).map(|number| format!("application{number}")));
+        let issued = authority.issue(&subject(false, &Vec::from_iter(names.iter().map(String::as_str))));
+        assert!(matches!(issued, Err(AuthorityError::TooManyNamespaces)));
     }
 
     #[test]

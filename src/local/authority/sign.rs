@@ -52,6 +52,9 @@ impl Subject {
 impl Authority {
     /// Creates keys and certificates for the subject.
     pub(crate) fn issue(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
+        if !certificate::fit_into_certificate(&certificate::namespace_uris(&subject.namespaces)) {
+            return Err(AuthorityError::TooManyNamespaces);
+        }
         let certificate_error =
             |source| AuthorityError::Certificate { what: subject.uri(CertificateRole::Server), source };
         let issuer_pem = if subject.is_server && self.is_delegating {
