@@ -135,7 +135,8 @@ fn a_password_on_loopback_needs_no_tls_and_its_login_survives_a_restart() {
 
     let second = format!("register pair --id 0 --namespace {{shop}} --listen 127.0.0.1:{}", free_port());
     loopback.dkc(&second).exits(4).says("need a password").says("--no-password");
-    let undo = format!("register app shop -n c0 --on 127.0.0.1 --listen 127.0.0.1:{port} --password");
+    let undo =
+        format!("register app shop -n c0 --on 127.0.0.1 --one-slot --listen 127.0.0.1:{port} --password");
     loopback.dkc("unregister app shop --dry-run").ok().says(&undo);
     loopback.ok(&format!("{second} --no-password"));
 }

@@ -12,7 +12,8 @@ use dkc_cluster::config::{Pair, PasswordHash, Protocol};
 use dkc_kv::quota::Quota;
 
 use super::pair::{
-    ModifyPair, OldPassword, check_free, database_notes, is_same_listener, modify_pair, validate_pairs,
+    ModifyPair, OldPassword, check_free, check_protection, database_notes, is_same_listener, modify_pair,
+    validate_pairs,
 };
 use super::slave::{RegisterSlave, register_slave};
 use super::{Change, EditError, EditOutcome, UuidSource, check_listen};
@@ -161,8 +162,10 @@ fn new_pair(
     let Some((_, first)) = app.pairs(inventory).first().copied() else {
         let listen = listen.unwrap_or_else(|| free_address(inventory, observed, &request.hosts).to_string());
         let pair = Pair::new(listen, Protocol::Redis, app.namespace.clone());
+        let pair = Pair { password_sha256: request.password, ..pair };
         check_own_keys(inventory, &app.cluster, &pair)?;
-        return Ok(Pair { password_sha256: request.password, ..pair });
+        check_protection(inventory, &app.cluster, &pair)?;
+        return Ok(pair);
     };
     if request.password.is_some() && first.password_sha256.is_none() {
         return Err(app.differs("currently: no password".into(), app.modify_command() + " --password"));
@@ -326,6 +329,14 @@ mod tests {
         assert_eq!(addresses("shop"), ["127.0.0.1:6381"; 3]);
         assert_eq!(addresses("blog"), ["127.0.0.1:6382"; 2]);
         assert_eq!(passwords(&grown, "shop"), [[hash("one"), None]; 3]);
+    }
+
+    #[test]
+    fn an_application_does_not_open_the_keys_of_a_protected_memcached_pair() {
+        let mut before = register(&cluster(), ["pages", "a", "one", ""]).unwrap();
+        before.slaves.values_mut().for_each(|slave| slave.pairs[0].protocol = Protocol::Memcache);
+        assert!(matches!(register(&before, ["pages", "b", "", ""]), Err(EditError::OpenPair { .. })));
+        assert!(register(&before, ["pages", "b", "two", ""]).is_ok());
     }
 
     #[test]

@@ -127,6 +127,8 @@ pub enum EditError {
     OpenPair {
         /// The pair's namespace.
         namespace: Namespace,
+        /// Whether the pair is on a Unix socket, which cannot have a password.
+        is_socket: bool,
     },
     /// DKC-E0411: a new application would share a Redis database with another namespace.
     #[error("{database} is a Redis database of {owner}, so the two would share their keys")]
@@ -286,11 +288,13 @@ impl EditError {
                 Remedy::Add(vec!["--password".into()])
                     .described("or add --password: applications then use TLS and a password"),
             ],
-            OpenPair { .. } => vec![
-                Remedy::Add(vec!["--password".into()])
-                    .described("add --password: applications then use TLS and a new password"),
-                "or add --no-password, if the pair is meant to be open".into(),
-            ],
+            OpenPair { is_socket, .. } => {
+                let protect =
+                    Remedy::Add(vec!["--password".into()]).described("add --password, for a new password");
+                let open =
+                    "to open the keys on purpose, add --no-password to register pair or modify pair".into();
+                (!is_socket).then_some(protect).into_iter().chain([open]).collect()
+            }
             SharedKeys { .. } => vec!["choose another name for the application".into()],
             Deployed { remove, .. } => vec![
                 remove.into(),

@@ -140,16 +140,22 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     Ok(EditOutcome::from(inventory, after, lines))
 }
 
-/// Refuses a pair without a password if every pair that reaches its keys so far has one. A Redis pair also
-/// reaches the namespaces of its databases.
-fn check_protection(inventory: &Inventory, cluster: &ClusterName, pair: &Pair) -> Result<(), EditError> {
+/// Refuses a pair without a password if every pair on a TCP port that reaches its keys has one. If no pair
+/// names the namespace, the Redis pairs that have it as a database reach it.
+pub(super) fn check_protection(
+    inventory: &Inventory,
+    cluster: &ClusterName,
+    pair: &Pair,
+) -> Result<(), EditError> {
     let namespace = inventory.serving_namespace(cluster, &pair.namespace);
-    let reaches =
-        |other: &&Pair| other.namespace == namespace || other.other_databases().any(|name| name == namespace);
-    let mut others = inventory.pairs_of(cluster).filter(reaches).peekable();
-    let is_protected = others.peek().is_some() && others.all(|other| other.password_sha256.is_some());
+    let on_ports = || inventory.pairs_of(cluster).filter(|other| !other.listen.starts_with('/'));
+    let mut others = Vec::from_iter(on_ports().filter(|other| other.namespace == namespace));
+    if others.is_empty() {
+        others.extend(on_ports().filter(|other| other.other_databases().any(|name| name == namespace)));
+    }
+    let is_protected = !others.is_empty() && others.iter().all(|other| other.password_sha256.is_some());
     if is_protected && pair.password_sha256.is_none() {
-        Err(EditError::OpenPair { namespace })
+        Err(EditError::OpenPair { namespace, is_socket: pair.listen.starts_with('/') })
     } else {
         Ok(())
     }

@@ -507,6 +507,16 @@ fn keys_that_need_a_password_get_an_open_pair_only_on_request() {
             assert_eq!(is_refused(edit::modify_pair(&protected, &moved)), want && !may_be_open);
         }
     }
+    // Neither a socket nor an open pair for database 0 makes protected keys open.
+    let socket = RegisterPair { may_be_open: true, ..pair("/run/shop.sock", "{shop}") };
+    let blog = RegisterPair { protocol, ..pair("127.0.0.1:7003", "blog") };
+    let drafts = RegisterPair { password, ..pair("127.0.0.1:7004", "blog-3") };
+    let add = |inventory, request: RegisterPair| edit::register_pair(&inventory, &request).unwrap().inventory;
+    let mixed = [socket, blog, drafts].into_iter().fold(protected.clone(), add);
+    for namespace in ["{shop}", "blog-3"] {
+        assert!(is_refused(edit::register_pair(&mixed, &pair("127.0.0.1:7001", namespace))), "{namespace}");
+    }
+
     let first_open = RegisterPair { may_be_open: true, ..pair("127.0.0.1:7001", "{shop}") };
     let opened = edit::register_pair(&protected, &first_open).unwrap().inventory;
     assert!(!is_refused(edit::register_pair(&opened, &pair("127.0.0.1:7002", "{shop}"))));

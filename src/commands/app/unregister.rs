@@ -51,9 +51,7 @@ fn undo_line(inventory: &Inventory, app: &App) -> String {
     let (hosts, pairs) = (inventory.hosts_of(slaves_of(inventory, app)), app.pairs(inventory));
     let name = word(name_of(&app.namespace));
     let mut line = format!("register app {name} -n {} --on {}", app.cluster, join(hosts, " "));
-    if app.namespace.tag().is_none() {
-        line += " --spread";
-    }
+    line += if app.namespace.tag().is_some() { " --one-slot" } else { " --spread" };
     let Some(&(id, first)) = pairs.first() else { return line };
     if pairs.iter().all(|(_, pair)| pair.listen == first.listen) {
         line += &format!(" --listen {}", word(&first.listen));
