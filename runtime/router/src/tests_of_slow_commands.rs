@@ -114,6 +114,18 @@ async fn a_write_that_has_executed_beyond_its_deadline_is_retried_when_the_repor
 }
 
 #[tokio::test]
+async fn a_retry_that_has_waited_behind_its_own_write_is_sent_again() {
+    let script = |count| match count {
+        0 => Act::Answer(Answer::Unknown),
+        1 => Act::Slow(SLOW, Answer::Busy),
+        _ => Act::Answer(done()),
+    };
+    let (outcomes, seen) = run(vec![write()], (SHORT, Progress::Executing), script).await;
+    assert_eq!(outcomes, [Ok(Reply::Done)]);
+    assert!(seen[1..].iter().all(|request| request.is_retry), "{seen:?}");
+}
+
+#[tokio::test]
 async fn a_write_that_timed_out_in_the_servers_queue_is_resent_with_a_longer_timeout() {
     let script = |count| if count == 0 { Act::Slow(SHORT, Answer::Busy) } else { Act::Answer(done()) };
     let (outcomes, seen) = run(vec![write()], (LONG, Progress::Executing), script).await;

@@ -516,8 +516,8 @@ impl InFlightCommand {
                 return NextStep::AtOnce;
             }
             Ok(Answer::Busy | Answer::NoSession) => {
-                // The leader was executing other commands.
-                self.executing_at = None;
+                // The leader was executing other commands, unless a retry has waited behind its own write.
+                self.executing_at = self.executing_at.filter(|_| self.is_ambiguous);
                 self.has_queued_too_long |= Instant::now() >= self.start_by;
                 self.last_error = LastError::Busy(node);
             }
