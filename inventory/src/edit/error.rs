@@ -295,7 +295,12 @@ impl EditError {
                     "to open the keys on purpose, add --no-password to register pair or modify pair".into();
                 (!is_socket).then_some(protect).into_iter().chain([open]).collect()
             }
-            SharedKeys { .. } => vec!["choose another name for the application".into()],
+            SharedKeys { database, .. } => {
+                let one_slot =
+                    Remedy::Add(vec!["--one-slot".into()]).described("add --one-slot, for keys of its own");
+                let rename = "choose another name for the application".into();
+                database.tag().is_none().then_some(one_slot).into_iter().chain([rename]).collect()
+            }
             Deployed { remove, .. } => vec![
                 remove.into(),
                 Remedy::Add(vec!["--forget".into()]).described("or add --forget and clean up by hand"),
