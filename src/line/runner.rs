@@ -128,7 +128,7 @@ async fn run_and_report(session: &mut Session, (command, mentions): (Verb, Menti
 fn warn_of_missed_application(session: &Session, mentions: &Mentions) {
     static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     // These commands choose between the two forms themselves.
-    if ["register ", "modify ", "token "].iter().any(|verb| session.line.starts_with(verb)) {
+    if ["register ", "modify "].iter().any(|verb| session.line.starts_with(verb)) {
         return;
     }
     for word in &mentions.namespaces {
