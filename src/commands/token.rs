@@ -199,8 +199,9 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     Ok(())
 }
 
-/// Refuses a namespace that only looks like that of an application, such as `shop` for `{shop}`. The token's
-/// slaves would see none of the application's keys and locks. A namespace of earlier tokens is in use.
+/// Refuses the namespace `shop` if the application `shop` stores its keys in `{shop}`, and the reverse. The
+/// token's slaves would see none of the application's keys and locks. A namespace is still accepted if an
+/// earlier token or a joined slave has it, because it may hold their data.
 fn check_applications(
     inventory: &Inventory,
     observed: &ObservedState,

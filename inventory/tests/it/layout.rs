@@ -133,7 +133,7 @@ fn only_the_serving_name_keeps_its_quota_and_pair_after_a_switch_or_an_abort() {
     }
 }
 
-/// Returns the problems that this record adds to those of a running cluster.
+/// Returns the problems that `status` reports only if the servers have this record of namespace layouts.
 fn layout_notices(inventory: &Inventory, record: &LayoutRecord) -> Vec<Problem> {
     let observed = Stage::three().observed;
     let details = Details { layouts: [(c0(), record.clone())].into(), ..Details::default() };

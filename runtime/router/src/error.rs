@@ -20,7 +20,7 @@ pub enum RouteError {
     NoRoom { bytes: usize },
 }
 
-/// What has ended the last attempt.
+/// The reason why the last attempt to send a command has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Why {
     /// The leader was alive, but slow or busy.

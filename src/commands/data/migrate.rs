@@ -289,7 +289,7 @@ fn fail_for_causes(causes: Vec<String>) -> Result<(), CommandError> {
         .causes(causes))
 }
 
-/// What the shell shares with the migration's thread.
+/// The data that both the shell and the migration's thread use.
 struct Job {
     options: Options,
     /// The function libraries that the thread has read from the source.

@@ -22,7 +22,7 @@ pub enum Cause {
     QuotaUsed,
     /// The cluster is a standby or a former primary.
     NotPrimary,
-    /// Any other cause, including those of later releases.
+    /// The shell only prints the message. A cause that this release does not know is also read as `Other`.
     #[serde(other)]
     Other,
 }
