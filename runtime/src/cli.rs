@@ -115,6 +115,9 @@ struct SlaveArguments {
     /// Loopback ADDRESS:PORT, or the path of a Unix socket (default: the protocol's own port)
     #[arg(long, value_name = "ADDRESS:PORT", requires = "join")]
     listen: Option<String>,
+    /// Group whose members may connect to the Unix socket (default: only this user may)
+    #[arg(long, value_name = "GROUP", requires = "listen")]
+    socket_group: Option<String>,
     /// Protocol for applications: memcache or redis
     #[arg(long, value_name = "PROTOCOL", requires = "join", default_value = "memcache", value_parser = protocol)]
     protocol: Protocol,
@@ -250,8 +253,8 @@ fn run_command(command: DaemonCommand) -> Result<ExitCode, Failure> {
 fn run_slave(arguments: SlaveArguments) -> Result<(), Failure> {
     let directory = &arguments.directory.path;
     if let Some(token) = &arguments.join {
-        let SlaveArguments { listen, protocol, namespace, .. } = &arguments;
-        let wanted = WantedPair { listen: listen.clone(), protocol: *protocol, namespace: namespace.clone() };
+        let SlaveArguments { listen, protocol, namespace, socket_group, .. } = arguments;
+        let wanted = WantedPair { listen, protocol, namespace, socket_group };
         join_now(directory, token, &wanted)?;
     }
     let config = config::read(directory)?;

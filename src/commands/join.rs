@@ -12,9 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{MemberNo, Namespace, NodeId, NodeUuid};
-use dkc_cluster::config::{
-    NODE_CONFIG_VERSION, NodeConfig, Pair, Protocol, Role, ServerEntry, SlaveRole, paths,
-};
+use dkc_cluster::config::{NODE_CONFIG_VERSION, NodeConfig, Protocol, Role, ServerEntry, SlaveRole, paths};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::model::this_machine;
@@ -62,6 +60,9 @@ pub struct PairArguments {
     /// 127.0.0.1:6379)
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<String>,
+    /// Group whose members may connect to the Unix socket (default: only the slave's user may)
+    #[arg(long, value_name = "GROUP", requires = "listen")]
+    pub socket_group: Option<String>,
     /// Protocol for applications
     #[arg(long, value_name = "PROTOCOL", value_parser = protocol(), default_value = "memcache")]
     pub protocol: Protocol,
@@ -72,8 +73,8 @@ pub struct PairArguments {
 
 pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let token = read_token(&args.token).map_err(join_error)?;
-    let wanted =
-        WantedPair { listen: args.pair.listen, protocol: args.pair.protocol, namespace: args.pair.namespace };
+    let PairArguments { listen, socket_group, protocol, namespace } = args.pair;
+    let wanted = WantedPair { listen, protocol, namespace, socket_group };
     let staged = session.store.dir().join(JOINING_DIR).join(token.id.to_string());
     let config = match earlier_enrolment_config(&staged)? {
         Some(config) => config,
@@ -163,10 +164,7 @@ fn placeholder_config(token: &JoinToken, wanted: &WantedPair) -> NodeConfig {
         cluster: "joining".parse().expect("a name"),
         cluster_id: token.cluster,
         node_uuid: NodeUuid(Uuid::new_v4()),
-        role: Role::Slave(SlaveRole {
-            id: ENROLLED_ID_FIRST,
-            pairs: vec![Pair::new(wanted.listen(), wanted.protocol, namespace)],
-        }),
+        role: Role::Slave(SlaveRole { id: ENROLLED_ID_FIRST, pairs: vec![wanted.pair(namespace)] }),
         servers: token.servers.iter().enumerate().map(server).collect(),
         parameters: Default::default(),
     }

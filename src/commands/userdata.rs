@@ -233,6 +233,7 @@ fn join_arguments(pair: &PairArguments) -> String {
     let protocol = pair.protocol.name().to_owned();
     let options = [
         ("--listen", pair.listen.clone()),
+        ("--socket-group", pair.socket_group.clone()),
         ("--protocol", Some(protocol)),
         ("--namespace", pair.namespace.as_ref().map(ToString::to_string)),
     ];
@@ -269,6 +270,7 @@ mod tests {
     fn pair(listen: Option<&str>) -> PairArguments {
         PairArguments {
             listen: listen.map(str::to_owned),
+            socket_group: None,
             protocol: dkc_cluster::config::Protocol::Redis,
             namespace: Some("sessions".parse().unwrap()),
         }

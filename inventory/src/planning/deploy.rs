@@ -402,6 +402,8 @@ pub(super) fn service_step(
     // If the host was not probed for sandbox support, keep the setting of the existing unit.
     let has_sandbox = || view.unit_text.as_deref().is_some_and(render::is_in_sandbox);
     let is_in_sandbox = match manager {
+        // That sandbox maps no other groups than the user's own.
+        ServiceManager::SystemdUser if config.pairs().iter().any(|it| it.socket_group().is_some()) => false,
         ServiceManager::SystemdUser => place.facts.user_sandbox.unwrap_or_else(has_sandbox),
         _ => manager == ServiceManager::SystemdSystem,
     };

@@ -1,4 +1,4 @@
-//! Looks up the names of users and hosts without loading modules of the Name Service Switch (NSS).
+//! Looks up users, groups and hosts without loading modules of the Name Service Switch (NSS).
 //!
 //! The C library is linked statically, and such a program crashes when it loads an NSS module such as SSSD,
 //! LDAP, systemd or mDNS. So this module restricts the library to its built-in sources, files and DNS, for
@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use nix::unistd::{Uid, User, geteuid};
+use nix::unistd::{Group, Uid, User, geteuid};
 use tokio::net::{TcpStream, lookup_host};
 
 /// The timeout for looking up a host with `getent`. With the defaults of `resolv.conf`, unreachable DNS
@@ -73,6 +73,18 @@ fn parse_entry(line: &str) -> Option<Entry> {
     let fields: Vec<&str> = line.trim_end().split(':').collect();
     let (name, home) = (*fields.first()?, *fields.get(5)?);
     (!name.is_empty()).then(|| Entry { name: name.into(), home: home.into() })
+}
+
+/// Returns the id of the group with this name or number.
+pub fn group_id(name: &str) -> Option<u32> {
+    keep_to_files();
+    if let Ok(Some(group)) = Group::from_name(name) {
+        return Some(group.gid.as_raw());
+    }
+    name.parse().ok().or_else(|| {
+        let lookup = std::process::Command::new("getent").args(["group", name]).output().ok()?;
+        String::from_utf8_lossy(&lookup.stdout).split(':').nth(2)?.parse().ok()
+    })
 }
 
 /// Returns the name of the effective user. Falls back to `$USER`, and then to a text such as `uid 1234`.

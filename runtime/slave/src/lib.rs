@@ -140,6 +140,7 @@ mod restart;
 mod saved_ring;
 mod second_sentinel;
 mod sibling_probe;
+mod socket_access;
 mod sources;
 mod statistics;
 #[cfg(test)]

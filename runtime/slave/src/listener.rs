@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dkc_cluster::config::{self, Pair};
+use dkc_cluster::config::{self, Pair, SocketAccess};
 use dkc_net::Tls;
 use dkc_node::config::ActiveConfig;
 use dkc_platform::retry::Retry;
@@ -396,9 +396,11 @@ async fn wait_for_handshake_turn() {
 }
 
 impl Socket {
+    /// A Unix socket is closed to other users until [`crate::socket_access::apply`] opens it.
     pub(crate) async fn bind(listen: &str) -> io::Result<Socket> {
         if listen.starts_with('/') {
-            open_unix(Path::new(listen))
+            let mode = SocketAccess::default().mode();
+            Ok(Socket::Unix(unix_socket::bind(Path::new(listen), mode)?, listen.into()))
         } else {
             Ok(Socket::Tcp(with_longest_queue(TcpListener::bind(listen).await?)?))
         }
@@ -444,13 +446,6 @@ impl Drop for Socket {
             let _ = unix_socket::remove(path);
         }
     }
-}
-
-/// Every local user may connect, as with a loopback port. Use the directory's mode to restrict access.
-const SOCKET_MODE: u32 = 0o666;
-
-fn open_unix(path: &Path) -> io::Result<Socket> {
-    Ok(Socket::Unix(unix_socket::bind(path, SOCKET_MODE)?, path.to_owned()))
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
 use crate::statistics::{counts, sum_by_name};
 use crate::twin_pairs::databases;
-use crate::{SlaveError, endpoints, second_sentinel, upstream};
+use crate::{SlaveError, endpoints, second_sentinel, socket_access, upstream};
 
 /// How long a reload waits for the servers to confirm twins. Without an answer, it reopens a renamed pair.
 const TWINS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -77,17 +77,26 @@ impl Pairs {
     /// Returns a socket for each pair, in order. It reuses open sockets and binds the missing ones.
     pub(crate) async fn bind(&self, wanted: &[Pair]) -> Result<Vec<Arc<Socket>>, SlaveError> {
         let mut sockets = Vec::new();
-        for Pair { listen, .. } in wanted {
+        for pair @ Pair { listen, .. } in wanted {
+            let error = |source| SlaveError::Listen { listen: listen.clone(), source };
             let known = self.socket(listen).or_else(|| self.state.lock().offered.remove(listen));
+            // An operator may have restricted an open socket by hand.
+            let keeps_mode = !pair.is_on_socket() || (known.is_some() && pair.socket_access.is_none());
             sockets.push(match known {
                 Some(socket) => socket,
-                None => {
-                    let error = |source| SlaveError::Listen { listen: listen.clone(), source };
-                    Arc::new(Socket::bind(listen).await.map_err(error)?)
-                }
+                None => Arc::new(Socket::bind(listen).await.map_err(error)?),
             });
+            if !keeps_mode && !self.has_same_access(pair) {
+                socket_access::apply(pair).map_err(error)?;
+            }
         }
         Ok(sockets)
+    }
+
+    fn has_same_access(&self, pair: &Pair) -> bool {
+        let is_same =
+            |open: &Pair| (&open.listen, &open.socket_access) == (&pair.listen, &pair.socket_access);
+        self.state.lock().open.iter().any(|endpoint| is_same(&endpoint.pair))
     }
 
     /// Lets the router learn whether the pairs that get another namespace are only renamed to their twins.

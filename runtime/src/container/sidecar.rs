@@ -81,8 +81,12 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     // Check the options before they cost a use of the token.
     pairs(&Namespace::default())?;
     fs::create_dir_all(&arguments.dir).map_err(unwritable(&arguments.dir))?;
-    let wanted =
-        WantedPair { listen: None, protocol: Protocol::Redis, namespace: arguments.namespace.clone() };
+    let wanted = WantedPair {
+        listen: None,
+        protocol: Protocol::Redis,
+        namespace: arguments.namespace.clone(),
+        socket_group: None,
+    };
     join(&directory, &arguments.token_file, &wanted)?;
     let mut config = config::read(&directory)?;
     let Role::Slave(role) = &mut config.role else {

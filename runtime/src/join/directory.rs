@@ -119,7 +119,8 @@ mod tests {
     use super::*;
 
     fn join(directory: &Path, token: &Path) -> Result<bool, JoinError> {
-        let wanted = WantedPair { listen: None, protocol: Protocol::Memcache, namespace: None };
+        let wanted =
+            WantedPair { listen: None, protocol: Protocol::Memcache, namespace: None, socket_group: None };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(join_directory(directory, token, &wanted))
     }

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 pub(crate) use directory::join_directory;
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::{
-    BadConfig, NODE_CONFIG_VERSION, NodeConfig, Pair, Parameters, Protocol, Role, SlaveRole,
+    BadConfig, NODE_CONFIG_VERSION, NodeConfig, Pair, Parameters, Protocol, Role, SlaveRole, SocketAccess,
 };
 use dkc_cluster::token::{BadToken, JoinToken, TOKEN_TEXT_MAX_BYTES};
 use dkc_cluster::wire::Enrolment;
@@ -90,9 +90,17 @@ pub struct WantedPair {
     pub protocol: Protocol,
     /// The namespace. `None` selects the token's first namespace.
     pub namespace: Option<Namespace>,
+    /// The group whose members may connect to a Unix socket.
+    pub socket_group: Option<String>,
 }
 
 impl WantedPair {
+    /// Returns the pair for this namespace.
+    pub fn pair(&self, namespace: Namespace) -> Pair {
+        let socket_access = SocketAccess::of_new_pair(&self.listen(), self.socket_group.clone());
+        Pair { socket_access, ..Pair::new(self.listen(), self.protocol, namespace) }
+    }
+
     /// Returns the requested address, or the protocol's default.
     pub fn listen(&self) -> String {
         self.listen.clone().unwrap_or_else(|| self.protocol.default_listen().to_owned())
@@ -134,7 +142,7 @@ fn config_of(token: &JoinToken, enrolment: Enrolment, wanted: &WantedPair) -> Re
     };
     let parameters: Parameters = serde_yaml::from_str(&enrolment.parameters)
         .map_err(|error| JoinError::Parameters(error.to_string()))?;
-    let pair = Pair::new(wanted.listen(), wanted.protocol, namespace);
+    let pair = wanted.pair(namespace);
     let config = NodeConfig {
         version: NODE_CONFIG_VERSION,
         moved: Default::default(),

@@ -21,6 +21,7 @@ mod password;
 mod protocol;
 mod setting;
 pub mod sizing;
+mod socket_access;
 #[cfg(test)]
 mod tests;
 mod vocabulary;
@@ -37,6 +38,7 @@ pub use parse::BadConfig;
 pub use password::{PasswordHash, password_text};
 pub use protocol::Protocol;
 pub use setting::Setting;
+pub use socket_access::SocketAccess;
 pub use vocabulary::Vocabulary;
 
 /// The version of the file's format.

@@ -5,7 +5,7 @@ use dkc_base::units::{Unit, UnitError};
 use serde::de::{DeserializeSeed, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Emulation, PasswordHash, Protocol};
+use super::{Emulation, PasswordHash, Protocol, SocketAccess};
 
 /// The number of databases of a Redis pair, as in Redis.
 pub const DATABASES: u32 = 16;
@@ -50,6 +50,9 @@ pub struct Pair {
     /// Whether commands such as `MSET` run as a transaction across slots although the pair has a cache.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub atomic: bool,
+    /// Who may connect to a Unix socket. Without it, every user who can reach the socket's directory may.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub socket_access: Option<SocketAccess>,
 }
 
 /// The settings of a pair's read cache in the slave.
@@ -104,7 +107,23 @@ impl Pair {
             emulate: None,
             announce: Vec::new(),
             atomic: false,
+            socket_access: None,
         }
+    }
+
+    /// Returns whether the pair listens on a Unix socket.
+    pub fn is_on_socket(&self) -> bool {
+        self.listen.starts_with('/')
+    }
+
+    /// Returns the group whose members may connect to the pair's Unix socket.
+    pub fn socket_group(&self) -> Option<&str> {
+        self.socket_access.as_ref()?.group.as_deref()
+    }
+
+    /// Returns whether dkc lets every user of the host use the pair.
+    pub fn is_open(&self) -> bool {
+        self.password_sha256.is_none() && self.socket_access.is_none()
     }
 
     /// Returns the namespaces of the databases 1 to 15. A memcached pair has none.
@@ -160,8 +179,17 @@ impl Pair {
             return Some(("option of an upstream".into(), rule.into()));
         }
         if self.password_sha256.is_some() && self.listen.starts_with('/') {
-            let rule = "a Unix socket has none; its directory's permissions control access";
+            let rule = "a Unix socket has none; its group controls access";
             return Some(("password".into(), rule.into()));
+        }
+        if let Some(access) = &self.socket_access {
+            let subject = format!("group {}", self.socket_group().unwrap_or_default().escape_debug());
+            if !self.is_on_socket() {
+                return Some((subject, "only a Unix socket has one; protect a port with a password".into()));
+            }
+            if !access.has_valid_group() {
+                return Some((subject, "give the name or number of a group, such as www-data".into()));
+            }
         }
         if let Some(emulation) = &self.emulate
             && (self.protocol != Protocol::Redis || self.listen.starts_with('/'))
