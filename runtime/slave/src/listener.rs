@@ -60,7 +60,7 @@ pub(crate) fn uses_tls(pair: &Pair) -> bool {
     pair.password_sha256.is_some() && PASSWORDS_NEED_TLS.load(Ordering::Relaxed)
 }
 
-/// The first byte of a TLS handshake, with which no Redis command begins.
+/// The first byte of a TLS handshake, with which no command of either protocol begins.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// The TLS of a pair that has a password.

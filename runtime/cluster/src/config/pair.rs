@@ -145,12 +145,11 @@ impl Pair {
             && is_public(other)
     }
 
-    /// Returns the name by which `apps_without_tls` lists the pair, if it is a Redis pair on loopback with a
+    /// Returns the name by which `apps_without_tls` lists the pair, if it is on loopback and has a
     /// password. The name has no braces, so it outlasts a change of the layout.
     pub fn app_on_loopback(&self) -> Option<String> {
         let is_local = self.listen.parse::<std::net::SocketAddr>().is_ok_and(|at| at.ip().is_loopback());
-        (is_local && self.protocol == Protocol::Redis && self.password_sha256.is_some())
-            .then(|| self.namespace.as_str().replace(['{', '}'], ""))
+        (is_local && self.password_sha256.is_some()).then(|| self.namespace.as_str().replace(['{', '}'], ""))
     }
 
     /// Returns the passwords that the pair accepts, the current one first.

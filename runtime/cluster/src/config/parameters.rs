@@ -379,8 +379,8 @@ parameters! {
         "The old and the present name of each namespace that has changed its layout. \
          `modify namespace` maintains this list.";
     apps_without_tls: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, Dynamic,
-        "The applications whose Redis pairs on loopback also accept their password without TLS. \
-         `register app --password` adds to this list.";
+        "The applications whose pairs on loopback also accept their password without TLS. \
+         `register app` adds to this list.";
     pipelines_by_slot: String = NONE.to_owned(), "", Range::Text { max_bytes: 65536 }, SlaveRestart,
         "The namespaces, separated by commas, whose Redis pairs keep a pipeline's order only within each \
          slot, as Redis Cluster does. Scripts and transactions for different tablets then run concurrently.";
