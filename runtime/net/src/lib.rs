@@ -65,6 +65,7 @@ mod lanes;
 mod large_frames;
 pub mod listener;
 mod newcomer;
+pub mod own_certificate;
 #[cfg(not(feature = "simulation"))]
 mod packets;
 pub mod peers;

@@ -583,7 +583,7 @@ fn server_config(
 
 /// Builds a server configuration that asks for no client certificate and supports at most one ALPN name. The
 /// configuration for applications has none.
-fn anonymous_config(
+pub(crate) fn anonymous_config(
     alpn: Option<&str>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,

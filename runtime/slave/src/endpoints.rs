@@ -9,6 +9,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::config;
 use dkc_cluster::config::Pair;
 use dkc_net::Tls;
+use dkc_net::own_certificate::OwnCertificate;
 use dkc_node::config::ActiveConfig;
 use dkc_platform::worker::Workers;
 use dkc_router::Router;
@@ -162,7 +163,13 @@ fn listen<P: Protocol<Statistics: Default>>(
         socket: socket.clone(),
         second_socket: second_socket.clone(),
         tls: uses_tls(pair).then(|| {
-            Arc::new(PairTls { tls: shared.tls.clone(), in_use: shared.in_use.clone(), pair: pair.clone() })
+            let own = pair.certificate.as_deref().cloned().map(OwnCertificate::new);
+            Arc::new(PairTls {
+                tls: shared.tls.clone(),
+                in_use: shared.in_use.clone(),
+                pair: pair.clone(),
+                own,
+            })
         }),
         service,
         sources: shared.sources.clone(),

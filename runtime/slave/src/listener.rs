@@ -1,5 +1,5 @@
 //! Accepts the connections of applications on a TCP port or a Unix socket. A TCP pair with a password uses
-//! TLS with the slave's certificate, except in `dkc serve`. On loopback, a parameter can make TLS optional.
+//! TLS, except in `dkc serve`. On loopback, a parameter can make TLS optional.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dkc_cluster::config::{self, Pair, SocketAccess};
 use dkc_net::Tls;
+use dkc_net::own_certificate::OwnCertificate;
 use dkc_node::config::ActiveConfig;
 use dkc_platform::retry::Retry;
 use dkc_platform::watchdog::Watched;
@@ -68,9 +69,15 @@ pub(super) struct PairTls {
     pub tls: Arc<Tls>,
     pub in_use: ActiveConfig,
     pub pair: Pair,
+    pub own: Option<OwnCertificate>,
 }
 
 impl PairTls {
+    fn acceptor(&self) -> io::Result<tokio_rustls::TlsAcceptor> {
+        let Some(own) = &self.own else { return Ok(self.tls.acceptor()) };
+        own.acceptor().ok_or_else(|| io::Error::other("the pair has no valid certificate"))
+    }
+
     fn is_optional(&self) -> bool {
         self.in_use.config().parameters.allows_no_tls(&self.pair)
     }
@@ -375,7 +382,7 @@ async fn serve_with_password<P: Protocol>(
         }
         wait_for_handshake_turn().await;
         note_step();
-        let stream = tls.tls.acceptor().accept_with(stream, limited).await?;
+        let stream = tls.acceptor()?.accept_with(stream, limited).await?;
         note_step();
         io::Result::Ok(Box::new(stream) as ClientStream)
     };

@@ -29,7 +29,7 @@ mod vocabulary;
 pub use change::ConfigChange;
 pub use emulation::Emulation;
 pub use hold::FormatHold;
-pub use pair::{DATABASES, Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
+pub use pair::{DATABASES, Pair, PairCache, PairCertificate, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
     Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, Range, ReadPolicy, RetiredParameter,
     SERVICEOUT_AFTER_MIN_MS, Switch, THREADS_MAX,

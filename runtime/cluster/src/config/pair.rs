@@ -53,6 +53,20 @@ pub struct Pair {
     /// Who may connect to a Unix socket. Without it, every user who can reach the socket's directory may.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub socket_access: Option<SocketAccess>,
+    /// The operator's own certificate, which the pair presents instead of the slave's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<Box<PairCertificate>>,
+}
+
+/// The PEM files of a certificate, on the slave's host. The slave notices when they are renewed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PairCertificate {
+    /// The certificate, followed by its intermediate certificates.
+    pub cert_file: String,
+    /// The private key. `None` means that `cert_file` has it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_file: Option<String>,
 }
 
 /// The settings of a pair's read cache in the slave.
@@ -108,6 +122,7 @@ impl Pair {
             announce: Vec::new(),
             atomic: false,
             socket_access: None,
+            certificate: None,
         }
     }
 
@@ -188,6 +203,15 @@ impl Pair {
             }
             if !access.has_valid_group() {
                 return Some((subject, "give the name or number of a group, such as www-data".into()));
+            }
+        }
+        if let Some(PairCertificate { cert_file, key_file }) = self.certificate.as_deref() {
+            let subject = format!("certificate {}", cert_file.escape_debug());
+            if self.password_sha256.is_none() {
+                return Some((subject, "only a pair with a password uses TLS".into()));
+            }
+            if key_file.iter().chain([cert_file]).any(|path| !path.starts_with('/')) {
+                return Some((subject, "give the absolute paths of its files on the slave's host".into()));
             }
         }
         if let Some(emulation) = &self.emulate
