@@ -100,6 +100,7 @@ impl Handler for Slave {
                 | ControlRequest::Execute { .. }
                 | ControlRequest::Feed { .. }
                 | ControlRequest::ExportKeys { .. }
+                | ControlRequest::Usage(_)
                 | ControlRequest::EndCut { .. }
                 | ControlRequest::BackupDone { .. }
                 | ControlRequest::Replica { .. }

@@ -163,6 +163,34 @@ impl Tablet {
         with_any_rows(rows, |rows| self.scan_own_records(rows, namespace, after, visit))
     }
 
+    /// Like [`Self::scan_records`], but passes each key with its size and whether it expires. The size
+    /// includes the name, and no element of a collection is read for it.
+    pub fn scan_sizes<R: Rows>(
+        &self,
+        rows: &R,
+        namespace: &Namespace,
+        after: &[u8],
+        visit: &mut dyn FnMut(&[u8], u64, bool),
+    ) -> Result<Option<Bytes>, R::Error> {
+        with_any_rows(rows, |rows| self.scan_own_sizes(rows, namespace, after, visit))
+    }
+
+    fn scan_own_sizes(
+        &self,
+        rows: &AnyRows<'_>,
+        namespace: &Namespace,
+        after: &[u8],
+        visit: &mut dyn FnMut(&[u8], u64, bool),
+    ) -> Result<Option<Bytes>, RowError> {
+        scan_live_rows(self, &self.own(rows), namespace, after, |key, value| {
+            // The scan has read this header already.
+            if let Ok((_, expires_at_ms, value_bytes)) = peek_record(value) {
+                visit(key, (key.len() + value_bytes) as u64, expires_at_ms.is_some());
+            }
+            true
+        })
+    }
+
     fn scan_own_records(
         &self,
         rows: &AnyRows<'_>,

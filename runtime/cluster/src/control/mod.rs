@@ -46,6 +46,7 @@ mod replicas;
 mod restart;
 #[cfg(test)]
 mod tests;
+pub mod usage;
 mod workers;
 
 pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, SlowCommand};
@@ -317,6 +318,8 @@ pub enum ControlRequest {
         /// How long the connection stays open after this request, at most ten minutes. 0 closes it now.
         keep_ms: u64,
     },
+    /// Sums the next keys of a namespace by prefix.
+    Usage(usage::UsageRequest),
     /// Returns the status of the node's background workers.
     Workers,
     /// Returns the node's [`Figures`].
@@ -453,6 +456,8 @@ pub enum ControlReply {
     Activity(Activity),
     /// The reply to `Program`.
     Program(ProgramView),
+    /// The reply to `Usage`. It is `None` unless this server leads the tablet of the slot.
+    Usage(Option<Box<usage::UsagePage>>),
     /// The reply to `Workers`.
     Workers(Vec<WorkerStatus>),
     /// The node was registered as a member, now or by an earlier attempt.

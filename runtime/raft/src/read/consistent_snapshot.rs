@@ -165,6 +165,16 @@ impl FrozenTabletReader {
         self.tablet.scan_records(&self.snapshot, namespace, after, &mut visit)
     }
 
+    /// Visits the sizes of the next keys of a namespace. See `Tablet::scan_sizes`.
+    pub fn scan_sizes(
+        &self,
+        namespace: &Namespace,
+        after: &[u8],
+        mut visit: impl FnMut(&[u8], u64, bool),
+    ) -> Result<Option<Bytes>, StorageError> {
+        self.tablet.scan_sizes(&self.snapshot, namespace, after, &mut visit)
+    }
+
     /// Returns the snapshot's position in the change feed, and its approximate number of keys.
     pub fn describe(&self, tablet: TabletId) -> (TabletPosition, u64) {
         let slots = feed_slots(self.tablet.slots());

@@ -8,6 +8,7 @@ mod membership;
 mod reload;
 mod replica;
 mod snapshot;
+mod usage;
 
 use std::sync::Arc;
 
@@ -81,6 +82,7 @@ impl Handler for ServerControl {
                 ControlRequest::ExportKeys { namespace, keys, cursor } => {
                     self.export_keys(namespace, &keys, cursor.as_deref()).await
                 }
+                ControlRequest::Usage(request) => self.usage(request).await,
                 ControlRequest::EndCut { id } => self.release_snapshot(id).await,
                 ControlRequest::Salvage
                 | ControlRequest::SalvagePage { .. }

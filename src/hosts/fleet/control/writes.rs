@@ -55,6 +55,7 @@ pub(crate) fn is_write(request: &ControlRequest) -> bool {
         | Ring
         | Export { .. }
         | ExportKeys { .. }
+        | Usage(_)
         | Cut { .. }
         | CutPage { .. }
         | CutPageOf { .. }
