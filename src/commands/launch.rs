@@ -228,6 +228,11 @@ fn with_redis_pairs(
         let added = EditOutcome { lines: Vec::new(), ..edit::register_pair(&edited.inventory, &pair)? };
         edited = edited.and(added);
     }
+    if listen.starts_with('/') {
+        let note =
+            "only the slaves' user can connect to the socket; modify pair --socket-group admits a group";
+        edited.lines.push(note.into());
+    }
     edited.lines.push(format!("Redis clients connect to {listen} (one-slot namespace {namespace})"));
     Ok(edited)
 }

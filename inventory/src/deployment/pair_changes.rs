@@ -2,6 +2,8 @@
 
 use dkc_cluster::config::Pair;
 
+use crate::wanted::socket_users::socket_users;
+
 /// Returns one clause for each difference, such as `127.0.0.1:6379 is removed`. A pair is identified by its
 /// address.
 pub(crate) fn pair_changes(before: &[Pair], after: &[Pair]) -> Vec<String> {
@@ -40,12 +42,15 @@ fn differences(old: &Pair, new: &Pair) -> impl Iterator<Item = String> + use<> {
         password_sha256,
         old_password_sha256,
         announce: new.announce.clone(),
+        socket_access: new.socket_access.clone(),
         ..old.clone()
     };
     let options = (normalized != *new).then(|| "has other options".to_owned());
     let siblings = (old.emulate == new.emulate && old.announce != new.announce)
         .then(|| "announces other addresses".to_owned());
-    [password.map(str::to_owned), namespace, protocol, options, siblings].into_iter().flatten()
+    let socket = socket_users(new).filter(|_| old.socket_access != new.socket_access);
+    let socket = socket.map(|users| format!("is now {users}"));
+    [password.map(str::to_owned), socket, namespace, protocol, options, siblings].into_iter().flatten()
 }
 
 #[cfg(test)]

@@ -52,8 +52,8 @@ pub use pair::{
     ModifyPair, OldPassword, RegisterPair, UnregisterPair, modify_pair, register_pair, unregister_pair,
 };
 pub(crate) use pair::{
-    ROTATION_LABEL, TLS_LABEL, check_free, describe_read_options, is_same_listener, upstream_text,
-    validate_pairs,
+    ROTATION_LABEL, TLS_LABEL, check_free, describe_read_options, is_same_listener, keep_open_socket,
+    upstream_text, validate_pairs,
 };
 pub(crate) use parameters::check_parameters;
 pub(crate) use quotas::MisnamedQuota;

@@ -5,13 +5,15 @@ use std::net::SocketAddr;
 
 use dkc_base::ids::{ClusterName, Namespace, NodeAddress, SlaveId};
 use dkc_cluster::config::{
-    Emulation, Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites,
+    Emulation, Pair, PairCache, PasswordHash, Protocol, SocketAccess, Upstream, UpstreamAccess,
+    UpstreamWrites,
 };
 
 use super::next_command::NextCommand;
 use super::{Change, EditError, EditOutcome, check_listen, known_slave};
 use crate::wanted::model::{Inventory, Slave};
 use crate::wanted::siblings::{adopt_password, share_password, siblings};
+use crate::wanted::socket_users::socket_users;
 
 /// `register pair --id N [--listen ADDRESS:PORT] [--password] [--protocol memcache|redis] [--namespace NS]
 /// [--upstream HOST:PORT]`.
@@ -43,6 +45,8 @@ pub struct RegisterPair {
     pub emulate: Option<Emulation>,
     /// Whether the pair is [atomic](Pair::atomic).
     pub is_atomic: bool,
+    /// The group whose members may connect to a Unix socket. Without one, only the slave's user may.
+    pub socket_group: Option<String>,
 }
 
 /// `modify pair`. `None` keeps a value. Takes effect with the next deploy.
@@ -78,6 +82,8 @@ pub struct ModifyPair {
     pub emulate: Change<Emulation>,
     /// Whether the pair is [atomic](Pair::atomic).
     pub is_atomic: Option<bool>,
+    /// The group whose members may connect to a Unix socket. After a reset, only the slave's user may.
+    pub socket_group: Change<String>,
 }
 
 /// `unregister pair`
@@ -107,6 +113,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     pair.cache = request.cache.clone();
     pair.password_sha256 = request.password;
     pair.emulate = request.emulate.clone();
+    pair.socket_access = SocketAccess::of_new_pair(&pair.listen, request.socket_group.clone());
     let named = pair.namespace.clone();
     inventory.follow_pair(&slave.cluster, &mut pair);
     if let Some(present) = slave.pairs.iter().find(|p| is_same_listener(&p.listen, &pair.listen)) {
@@ -114,6 +121,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
             (pair.password_sha256, pair.old_password_sha256) =
                 (present.password_sha256, present.old_password_sha256);
         }
+        keep_open_socket(present, &mut pair);
         return require_same_pair(inventory, request.id, present, &pair);
     }
     check_listen(&pair)?;
@@ -125,6 +133,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     let (mut after, mut lines) = (inventory.clone(), deploy_note(slave, request.id));
     lines.extend(database_notes(inventory, slave, &pair));
     lines.extend(needless_atomic_note(&pair));
+    lines.extend(closed_socket_note(request.id, &pair));
     lines.extend(partial_upstream_note(inventory, slave, request.id, &pair));
     if named != pair.namespace {
         lines.push(format!("note: {named} has moved to {}, so the pair uses that name", pair.namespace));
@@ -180,6 +189,23 @@ fn partial_upstream_note(inventory: &Inventory, slave: &Slave, id: SlaveId, pair
         "note: the pair {listen} of slave {other_id} has {has} for {namespace}, so {result} the keys that are not \
          copied yet"
     ))
+}
+
+/// Keeps a socket open to all users if it is so now, and the request names no group.
+pub(crate) fn keep_open_socket(present: &Pair, wanted: &mut Pair) {
+    if present.socket_access.is_none() && wanted.socket_group().is_none() {
+        wanted.socket_access = None;
+    }
+}
+
+fn closed_socket_note(id: SlaveId, pair: &Pair) -> Option<String> {
+    (pair.socket_access.is_some() && pair.socket_group().is_none()).then(|| {
+        format!(
+            "note: only the slave's user can connect to the socket. To admit a group: modify pair --id {id} \
+             --listen {} --socket-group GROUP",
+            pair.listen
+        )
+    })
 }
 
 fn needless_atomic_note(pair: &Pair) -> Option<String> {
@@ -251,6 +277,9 @@ fn require_same_pair(
     }
     if present.atomic != wanted.atomic {
         differences.push(format!("currently: {}", if present.atomic { "--atomic" } else { "no --atomic" }));
+    }
+    if present.socket_access != wanted.socket_access {
+        differences.push(format!("currently: {}", socket_users(present).unwrap_or("no socket".into())));
     }
     if present.emulate != wanted.emulate {
         let current = present.emulate.as_ref().map_or("none".into(), Emulation::to_string);
@@ -344,6 +373,11 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOu
     request.staleness_max_ms.apply_optional(&mut pair.staleness_max_ms);
     request.cache.apply_optional(&mut pair.cache);
     request.emulate.apply_optional(&mut pair.emulate);
+    if request.socket_group != Change::Keep || pair.listen != present.pairs[index].listen {
+        let mut group = pair.socket_group().filter(|_| pair.is_on_socket()).map(str::to_owned);
+        request.socket_group.apply_optional(&mut group);
+        pair.socket_access = SocketAccess::of_new_pair(&pair.listen, group);
+    }
     let has_new_passwords = !pair.passwords().eq(present.pairs[index].passwords());
     let sibling_notes = sibling_notes(&mut after, present, request.id, &pair, has_new_passwords);
     let changed = after.slaves.get_mut(&request.id).expect("looked up above");
@@ -354,6 +388,7 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOu
     let upstream_note = partial_upstream_note(inventory, present, request.id, &pair).filter(|_| {
         former.upstream.is_some() != pair.upstream.is_some() || former.namespace != pair.namespace
     });
+    let socket_note = closed_socket_note(request.id, &pair).filter(|_| former.listen != pair.listen);
     changed.pairs[index] = pair;
     validate_pairs(changed, request.id)?;
     check_free(&after, request.id, &listen)?;
@@ -361,6 +396,7 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOu
     lines.extend(sibling_notes);
     lines.extend(atomic_note);
     lines.extend(upstream_note);
+    lines.extend(socket_note);
     if request.old_password == OldPassword::Keep {
         let (id, next) = (request.id, "once all applications use the new password");
         lines.push(format!("{next}: modify pair --id {id} --listen {listen} --reset old-password"));

@@ -10,4 +10,5 @@ pub(crate) mod plain_apps;
 pub(crate) mod record;
 mod record_texts;
 pub(crate) mod siblings;
+pub(crate) mod socket_users;
 pub mod twins;

@@ -25,6 +25,9 @@ pub struct Args {
     /// New listen address
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub new_listen: Option<String>,
+    /// Group whose members may connect to the Unix socket
+    #[arg(long, value_name = "GROUP")]
+    pub socket_group: Option<String>,
     /// Make a new password and print it once; the old one works until the next deploy
     #[arg(long)]
     pub password: bool,
@@ -76,6 +79,8 @@ pub enum Field {
     Emulate,
     /// MSET, MGET and DEL work key by key across slots
     Atomic,
+    /// Only the slave's user may connect to the Unix socket
+    SocketGroup,
 }
 
 pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -103,6 +108,7 @@ pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError>
         },
         emulate: field_change(args.emulate, args.reset.contains(&Field::Emulate)),
         is_atomic: (args.atomic || args.reset.contains(&Field::Atomic)).then_some(args.atomic),
+        socket_group: field_change(args.socket_group, args.reset.contains(&Field::SocketGroup)),
     };
     edit_pair(session, password, |inventory| edit::modify_pair(inventory, &request))
 }

@@ -22,7 +22,7 @@ use crate::words::arguments::parse_duration;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  register pair --id 0\n  register pair --id 0 --protocol redis --one-slot --listen /run/app/redis.sock\n  register pair --id 0 --protocol redis --spread --namespace cache\n  register pair --id 0 --protocol redis --emulate cluster\n  register pair --id 0 --listen 10.0.0.5:11211 --password\n  register pair --id 0 --upstream 10.0.0.9:11211 --upstream-writes both\n  register pair --id 0 --read any --staleness-max 2s\n  register pair --id 0 --cache-bytes 67108864"
+    after_help = "EXAMPLES\n  register pair --id 0\n  register pair --id 0 --protocol redis --one-slot --listen /run/app/redis.sock --socket-group www-data\n  register pair --id 0 --protocol redis --spread --namespace cache\n  register pair --id 0 --protocol redis --emulate cluster\n  register pair --id 0 --listen 10.0.0.5:11211 --password\n  register pair --id 0 --upstream 10.0.0.9:11211 --upstream-writes both\n  register pair --id 0 --read any --staleness-max 2s\n  register pair --id 0 --cache-bytes 67108864"
 )]
 pub struct Args {
     /// Slave id
@@ -31,6 +31,9 @@ pub struct Args {
     /// Address to listen on, or a Unix socket path (default: 127.0.0.1:11211, for redis 127.0.0.1:6379)
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<String>,
+    /// Group whose members may connect to the Unix socket (default: only the slave's user may)
+    #[arg(long, value_name = "GROUP")]
+    pub socket_group: Option<String>,
     /// Generate a password and print it once. Clients must then use TLS. Required unless the pair listens on
     /// loopback or a Unix socket
     #[arg(long)]
@@ -252,6 +255,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         may_be_open: args.no_password,
         emulate: args.emulate,
         is_atomic: args.atomic,
+        socket_group: args.socket_group,
     };
     edit_pair(session, password, |inventory| {
         let mut edited = edit::register_pair(inventory, &request)?;

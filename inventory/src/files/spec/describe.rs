@@ -80,8 +80,9 @@ fn pair_document(pair: &Pair) -> Document {
         _ => (name, value),
     };
     // An old password is temporary, so it does not belong in a description.
-    let pair = Pair { old_password_sha256: None, ..pair.clone() };
-    Document::Map(serialized_fields(&pair).into_iter().map(shown).collect())
+    let stored = Pair { old_password_sha256: None, socket_access: None, ..pair.clone() };
+    let group = pair.socket_group().map(|group| ("socket_group".to_owned(), group.to_owned().into()));
+    Document::Map(serialized_fields(&stored).into_iter().map(shown).chain(group).collect())
 }
 
 /// Returns the parameters that the cluster or its group sets, with units.

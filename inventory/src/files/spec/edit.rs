@@ -14,8 +14,8 @@ use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 use super::{BackupSpec, ClusterSpec, HostSpec, PairSpec};
 use crate::edit::{
     Change, EditError, EditOutcome, ModifyCluster, ModifyHost, RegisterCluster, UnregisterSlave, UuidSource,
-    add_members, apply_to_host, check_free, check_host, check_listen, is_same_listener, kept_settings,
-    modify_cluster, register_cluster, set_backup_node, unregister_slave, validate_pairs,
+    add_members, apply_to_host, check_free, check_host, check_listen, is_same_listener, keep_open_socket,
+    kept_settings, modify_cluster, register_cluster, set_backup_node, unregister_slave, validate_pairs,
 };
 use crate::wanted::fitted;
 use crate::wanted::model::{Host, Inventory, Slave, THIS_MACHINE, this_machine};
@@ -251,6 +251,9 @@ fn match_slaves(
             .or_else(|| (0..).map(SlaveId).find(|id| !inventory.slaves.contains_key(id)))
             .unwrap_or_default();
         let before = inventory.slaves.get(&id).map_or(&[][..], |slave| &slave.pairs);
+        for pair in &mut pairs {
+            pair_with_same_listener(before, pair).inspect(|present| keep_open_socket(present, pair));
+        }
         for (pair, _) in pairs.iter_mut().zip(specs).filter(|(_, spec)| spec.password) {
             let present = pair_with_same_listener(before, pair);
             pair.old_password_sha256 = present.and_then(|present| present.old_password_sha256);

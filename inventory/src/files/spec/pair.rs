@@ -3,7 +3,9 @@
 
 use dkc_base::ids::Namespace;
 use dkc_base::units::Unit;
-use dkc_cluster::config::{Emulation, Pair, PairCache, Protocol, Setting, Upstream, UpstreamAccess};
+use dkc_cluster::config::{
+    Emulation, Pair, PairCache, Protocol, Setting, SocketAccess, Upstream, UpstreamAccess,
+};
 use serde::{Deserialize, Deserializer};
 
 use crate::edit::EditError;
@@ -29,6 +31,7 @@ pub struct PairSpec {
     emulate: Option<Emulation>,
     #[serde(default)]
     atomic: bool,
+    socket_group: Option<Setting>,
 }
 
 impl PairSpec {
@@ -52,6 +55,8 @@ impl PairSpec {
         (pair.staleness_max_ms, pair.atomic) = (self.staleness_max_ms, self.atomic);
         pair.cache.clone_from(&self.cache);
         pair.emulate.clone_from(&self.emulate);
+        let group = self.socket_group.as_ref().map(Setting::to_string);
+        pair.socket_access = SocketAccess::of_new_pair(&pair.listen, group);
         Ok(pair)
     }
 }

@@ -12,6 +12,7 @@ use crate::edit::{
 };
 use crate::files::spec::backup_fields;
 use crate::wanted::model::{Inventory, Slave, this_machine};
+use crate::wanted::socket_users::socket_users;
 use crate::wording::document::Document;
 
 /// Selects the slaves that match all fields that are set.
@@ -218,6 +219,7 @@ fn describe_pair_options(pair: &Pair, allows_no_tls: bool) -> Vec<String> {
     protected
         .into_iter()
         .chain(rotating)
+        .chain(socket_users(pair))
         .chain(emulation)
         .chain(pair.atomic.then(|| "atomic".to_owned()))
         .chain(upstream)
