@@ -42,6 +42,7 @@ fn differences(old: &Pair, new: &Pair) -> impl Iterator<Item = String> + use<> {
         password_sha256,
         old_password_sha256,
         announce: new.announce.clone(),
+        certificate: new.certificate.clone(),
         socket_access: new.socket_access.clone(),
         ..old.clone()
     };
@@ -50,7 +51,10 @@ fn differences(old: &Pair, new: &Pair) -> impl Iterator<Item = String> + use<> {
         .then(|| "announces other addresses".to_owned());
     let socket = socket_users(new).filter(|_| old.socket_access != new.socket_access);
     let socket = socket.map(|users| format!("is now {users}"));
-    [password.map(str::to_owned), socket, namespace, protocol, options, siblings].into_iter().flatten()
+    let certificate = (old.certificate != new.certificate).then(|| "presents another certificate".to_owned());
+    [password.map(str::to_owned), socket, certificate, namespace, protocol, options, siblings]
+        .into_iter()
+        .flatten()
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use dkc_base::ids::{ClusterName, Namespace, NodeAddress, SlaveId};
 use dkc_cluster::config::{
-    Emulation, Pair, PairCache, PasswordHash, Protocol, SocketAccess, Upstream, UpstreamAccess,
-    UpstreamWrites,
+    Emulation, Pair, PairCache, PairCertificate, PasswordHash, Protocol, SocketAccess, Upstream,
+    UpstreamAccess, UpstreamWrites,
 };
 
 use super::next_command::NextCommand;
@@ -47,6 +47,8 @@ pub struct RegisterPair {
     pub is_atomic: bool,
     /// The group whose members may connect to a Unix socket. Without one, only the slave's user may.
     pub socket_group: Option<String>,
+    /// The operator's own certificate.
+    pub certificate: Option<PairCertificate>,
 }
 
 /// `modify pair`. `None` keeps a value. Takes effect with the next deploy.
@@ -84,6 +86,8 @@ pub struct ModifyPair {
     pub is_atomic: Option<bool>,
     /// The group whose members may connect to a Unix socket. After a reset, only the slave's user may.
     pub socket_group: Change<String>,
+    /// The operator's own certificate. After a reset, the pair presents the slave's.
+    pub certificate: Change<PairCertificate>,
 }
 
 /// `unregister pair`
@@ -114,6 +118,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     pair.password_sha256 = request.password;
     pair.emulate = request.emulate.clone();
     pair.socket_access = SocketAccess::of_new_pair(&pair.listen, request.socket_group.clone());
+    pair.certificate = request.certificate.clone().map(Box::new);
     let named = pair.namespace.clone();
     inventory.follow_pair(&slave.cluster, &mut pair);
     if let Some(present) = slave.pairs.iter().find(|p| is_same_listener(&p.listen, &pair.listen)) {
@@ -281,6 +286,10 @@ fn require_same_pair(
     if present.socket_access != wanted.socket_access {
         differences.push(format!("currently: {}", socket_users(present).unwrap_or("no socket".into())));
     }
+    if present.certificate != wanted.certificate {
+        let current = present.certificate.as_ref().map_or("the slave's", |files| &files.cert_file);
+        differences.push(format!("current certificate: {current}"));
+    }
     if present.emulate != wanted.emulate {
         let current = present.emulate.as_ref().map_or("none".into(), Emulation::to_string);
         differences.push(format!("current emulation: {current}"));
@@ -373,6 +382,9 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOu
     request.staleness_max_ms.apply_optional(&mut pair.staleness_max_ms);
     request.cache.apply_optional(&mut pair.cache);
     request.emulate.apply_optional(&mut pair.emulate);
+    let mut certificate = pair.certificate.filter(|_| request.password != Change::Reset).map(|files| *files);
+    request.certificate.apply_optional(&mut certificate);
+    pair.certificate = certificate.map(Box::new);
     if request.socket_group != Change::Keep || pair.listen != present.pairs[index].listen {
         let mut group = pair.socket_group().filter(|_| pair.is_on_socket()).map(str::to_owned);
         request.socket_group.apply_optional(&mut group);

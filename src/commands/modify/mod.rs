@@ -39,7 +39,7 @@ pub enum Args {
     Slave(slave::Args),
     /// Change where a slave listens for applications
     #[command(add = pair_syntax())]
-    Pair(pair::Args),
+    Pair(Box<pair::Args>),
     /// Change the parameters of a configuration group, or of one cluster
     #[command(add = config_syntax())]
     Config(config::Args),
@@ -134,7 +134,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         Args::Host(args) => host::run(session, args),
         Args::Cluster(args) => cluster::run(session, args),
         Args::Slave(args) => slave::run(session, args),
-        Args::Pair(args) => pair::run(session, args),
+        Args::Pair(args) => pair::run(session, *args),
         Args::Config(args) => config::run(session, args),
         Args::App(args) => Box::pin(super::app::modify(session, args)).await,
         Args::Namespace(args) => Box::pin(super::namespace::run(session, args)).await,

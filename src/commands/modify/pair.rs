@@ -6,7 +6,8 @@ use dkc_inventory::edit::{self, ModifyPair, OldPassword};
 
 use super::field_change;
 use crate::commands::register::{
-    NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, protocol, upstream, upstream_writes,
+    CertificateArgs, NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, protocol, upstream,
+    upstream_writes,
 };
 use crate::errors::CommandError;
 use crate::execution::session::Session;
@@ -59,6 +60,8 @@ pub struct Args {
     #[arg(long, value_name = "WHERE", value_parser = upstream_writes())]
     pub upstream_writes: Option<UpstreamWrites>,
     #[command(flatten)]
+    pub certificate: CertificateArgs,
+    #[command(flatten)]
     pub access: UpstreamAccessArgs,
     #[command(flatten)]
     pub near: ReadPolicyArgs,
@@ -81,6 +84,8 @@ pub enum Field {
     Atomic,
     /// Only the slave's user may connect to the Unix socket
     SocketGroup,
+    /// The pair presents the slave's certificate
+    Certificate,
 }
 
 pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -109,6 +114,7 @@ pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError>
         emulate: field_change(args.emulate, args.reset.contains(&Field::Emulate)),
         is_atomic: (args.atomic || args.reset.contains(&Field::Atomic)).then_some(args.atomic),
         socket_group: field_change(args.socket_group, args.reset.contains(&Field::SocketGroup)),
+        certificate: field_change(args.certificate.files(), args.reset.contains(&Field::Certificate)),
     };
     edit_pair(session, password, |inventory| edit::modify_pair(inventory, &request))
 }

@@ -13,8 +13,8 @@ mod slave;
 pub(crate) use config::{edit_parameters, parse_config, parse_parameters, target as config_target};
 pub(super) use namespace_kind::Candidates;
 pub(crate) use pair::{
-    NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, one_slot, print_password, protocol, upstream,
-    upstream_writes,
+    CertificateArgs, NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, one_slot, print_password,
+    protocol, upstream, upstream_writes,
 };
 
 use crate::errors::CommandError;
@@ -46,7 +46,7 @@ pub enum Args {
     Slave(slave::Args),
     /// Register a pair: an address where a slave listens, with its protocol and namespace
     #[command(add = pair_syntax())]
-    Pair(pair::Args),
+    Pair(Box<pair::Args>),
     /// Register a configuration group: parameters for any number of clusters
     #[command(add = config_syntax())]
     Config(config::Args),
@@ -90,7 +90,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         Args::Host(args) => host::run(session, args),
         Args::Cluster(args) => cluster::run(session, args),
         Args::Slave(args) => slave::run(session, args),
-        Args::Pair(args) => pair::run(session, args).await,
+        Args::Pair(args) => pair::run(session, *args).await,
         Args::Config(args) => config::run(session, args),
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
 use dkc_cluster::config::{
-    Emulation, PairCache, PasswordHash, Protocol, UpstreamAccess, UpstreamWrites, password_text,
+    Emulation, PairCache, PairCertificate, PasswordHash, Protocol, UpstreamAccess, UpstreamWrites,
+    password_text,
 };
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome, RegisterPair};
 use dkc_inventory::model::Inventory;
@@ -71,9 +72,29 @@ pub struct Args {
     #[arg(long, value_name = "WHERE", value_parser = upstream_writes())]
     pub upstream_writes: Option<UpstreamWrites>,
     #[command(flatten)]
+    pub certificate: CertificateArgs,
+    #[command(flatten)]
     pub access: UpstreamAccessArgs,
     #[command(flatten)]
     pub near: ReadPolicyArgs,
+}
+
+/// The operator's own certificate for a pair.
+#[derive(Debug, clap::Args)]
+pub struct CertificateArgs {
+    /// Present your own certificate: a PEM file on the slave's host, which the slave reads again when it is
+    /// renewed
+    #[arg(long, value_name = "PATH")]
+    cert_file: Option<String>,
+    /// File on the slave's host with the certificate's private key (default: the file of --cert-file)
+    #[arg(long, value_name = "PATH", requires = "cert_file")]
+    key_file: Option<String>,
+}
+
+impl CertificateArgs {
+    pub(crate) fn files(self) -> Option<PairCertificate> {
+        Some(PairCertificate { cert_file: self.cert_file?, key_file: self.key_file })
+    }
 }
 
 /// How the slave connects to an upstream.
@@ -256,6 +277,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         emulate: args.emulate,
         is_atomic: args.atomic,
         socket_group: args.socket_group,
+        certificate: args.certificate.files(),
     };
     edit_pair(session, password, |inventory| {
         let mut edited = edit::register_pair(inventory, &request)?;

@@ -289,8 +289,8 @@ mod tests {
     /// The ids of the free-text arguments that may appear in the audit log. Write `VERB:ID` if the same id
     /// could name a secret in another verb. The help of `maintenance run` says that its program is logged.
     const PUBLIC_TEXT: &str = "\
-        address architecture backup cluster_id commands config confirm data_dir description dir every \
-        group host host_key hosts hosts_group label listen new_listen operation parameter parameters \
+        address architecture backup cert_file cluster_id commands config confirm data_dir description dir every \
+        group host host_key hosts hosts_group key_file label listen new_listen operation parameter parameters \
         parent prefix \
         queue reset selectors sentinel slaves socket_group spares topic upstream_ca_file upstream_password_file \
         upstream_sentinel upstream_sentinel_password_file upstream_sentinel_user upstream_user user zone \

@@ -4,7 +4,7 @@
 use dkc_base::ids::Namespace;
 use dkc_base::units::Unit;
 use dkc_cluster::config::{
-    Emulation, Pair, PairCache, Protocol, Setting, SocketAccess, Upstream, UpstreamAccess,
+    Emulation, Pair, PairCache, PairCertificate, Protocol, Setting, SocketAccess, Upstream, UpstreamAccess,
 };
 use serde::{Deserialize, Deserializer};
 
@@ -32,6 +32,7 @@ pub struct PairSpec {
     #[serde(default)]
     atomic: bool,
     socket_group: Option<Setting>,
+    certificate: Option<Box<PairCertificate>>,
 }
 
 impl PairSpec {
@@ -55,6 +56,7 @@ impl PairSpec {
         (pair.staleness_max_ms, pair.atomic) = (self.staleness_max_ms, self.atomic);
         pair.cache.clone_from(&self.cache);
         pair.emulate.clone_from(&self.emulate);
+        pair.certificate.clone_from(&self.certificate);
         let group = self.socket_group.as_ref().map(Setting::to_string);
         pair.socket_access = SocketAccess::of_new_pair(&pair.listen, group);
         Ok(pair)

@@ -219,6 +219,7 @@ fn describe_pair_options(pair: &Pair, allows_no_tls: bool) -> Vec<String> {
     protected
         .into_iter()
         .chain(rotating)
+        .chain(pair.certificate.iter().map(|files| format!("certificate {}", files.cert_file)))
         .chain(socket_users(pair))
         .chain(emulation)
         .chain(pair.atomic.then(|| "atomic".to_owned()))
