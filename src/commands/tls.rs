@@ -4,7 +4,8 @@
 use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_inventory::certificates::{self, CertificateRow};
 use dkc_inventory::enrolled;
-use dkc_inventory::model::Cluster;
+use dkc_inventory::model::{Cluster, Inventory};
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 
 use super::deploy;
@@ -26,7 +27,7 @@ use crate::words::syntax::{Mark, Syntax};
 /// are left.
 #[derive(Debug, clap::Subcommand)]
 #[command(
-    after_help = "EXAMPLES\n  tls show -n c0\n  tls show -n c0 -o json\n  tls show -n c0 --ca > c0.pem\n  tls rotate -n c0 --overlap --dry-run\n  tls rotate -n c0 --ca\n  tls revoke -n c0 --slave 0\n  tls revoke -n c0 --slave 1000000 --with-token"
+    after_help = "EXAMPLES\n  tls show -n c0\n  tls show -n c0 -o json\n  tls show -n c0 --ca > c0.pem\n  tls rotate -n c0 --overlap --dry-run\n  tls rotate -n c0 --ca --prepare\n  tls rotate -n c0 --ca\n  tls revoke -n c0 --slave 0\n  tls revoke -n c0 --slave 1000000 --with-token"
 )]
 #[command(add = syntax())]
 pub enum Args {
@@ -52,6 +53,10 @@ pub enum Args {
         /// valid
         #[arg(long, conflicts_with = "ca")]
         overlap: bool,
+        /// With --ca, stop once the nodes trust both authorities, so that clients can get both first. Then
+        /// run the command without this option
+        #[arg(long, requires = "ca")]
+        prepare: bool,
     },
     /// Revoke a slave's identity: every server disconnects it permanently
     #[command(add = Syntax::new().mark(Mark::Dangerous))]
@@ -97,7 +102,8 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     match args {
         Args::Show { of, ca: true } => show_authority(session, &of),
         Args::Show { of, ca: false } => show(session, &of).await,
-        Args::Rotate { of, ca, overlap } => rotate(session, &of, ca, overlap).await,
+        Args::Rotate { of, prepare: true, .. } => prepare_authority(session, &of).await,
+        Args::Rotate { of, ca, overlap, .. } => rotate(session, &of, ca, overlap).await,
         Args::Revoke { of, slave, with_token, keep_token } => {
             let cluster = session.cluster_name(of.name.as_ref())?;
             let (plan, _) = plan_revocation(session, cluster, slave, with_token, keep_token).await?;
@@ -140,12 +146,11 @@ fn add_row(listing: &mut Listing, row: &CertificateRow) {
         .add(row, &[("from", &day(row.from_s)), ("until", &day(row.until_s)), ("fingerprint", &fingerprint)]);
 }
 
-async fn rotate(
+async fn rotation_request(
     session: &mut Session,
     cluster_args: &OptionalCluster,
     ca: bool,
-    overlap: bool,
-) -> Result<(), CommandError> {
+) -> Result<(RotateRequest, Inventory, ObservedState), CommandError> {
     let (cluster, inventory, observed) = observe_cluster(session, cluster_args, "tls rotate").await?;
     let request = RotateRequest {
         operation: operation::begin(session),
@@ -153,7 +158,41 @@ async fn rotate(
         cluster,
         ca,
     };
-    let plan = planning::rotate(&inventory, &observed, &request).map_err(operation::refused("tls rotate"))?;
+    Ok((request, inventory, observed))
+}
+
+async fn prepare_authority(
+    session: &mut Session,
+    cluster_args: &OptionalCluster,
+) -> Result<(), CommandError> {
+    let (request, inventory, observed) = rotation_request(session, cluster_args, true).await?;
+    let plan = planning::prepare_authority(&inventory, &observed, &request);
+    let plan = plan.map_err(operation::refused("tls rotate"))?;
+    operation::carry_out(session, plan, InventoryChanges::default()).await?;
+    if !session.settings.dry_run {
+        let name = request.cluster;
+        session.ui.say(&format!("give all clients both authorities: tls show -n {name} --ca"));
+        session.ui.say(&format!("then complete the change: tls rotate -n {name} --ca"));
+    }
+    Ok(())
+}
+
+async fn rotate(
+    session: &mut Session,
+    cluster_args: &OptionalCluster,
+    ca: bool,
+    overlap: bool,
+) -> Result<(), CommandError> {
+    let (request, inventory, observed) = rotation_request(session, cluster_args, ca).await?;
+    let mut plan =
+        planning::rotate(&inventory, &observed, &request).map_err(operation::refused("tls rotate"))?;
+    let name = &request.cluster;
+    if ca && authority::is_prepared(&session.store.authority_dir(), name, inventory.clusters[name].id) {
+        plan.impact.push(
+            "the new authority is the prepared one, so clients that have both stay able to connect".into(),
+        );
+        plan.impact.push("if its key may have leaked since, run this command twice".into());
+    }
     if !ca && !overlap {
         return Err(CommandError::unchanged(&codes::REFUSED, "the servers' old keys would stay valid")
             .cause("only a new authority ends them")

@@ -154,7 +154,7 @@ pub(crate) use survivors::startable_majority;
 pub use survivors::{Survivors, left_to_do, silent_servers, stop_survivors, survivors};
 pub use text::Detail;
 pub use tidy::{fence_removed, remove_leftovers};
-pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
+pub use tls::{NamedSlave, RevokeRequest, RotateRequest, prepare_authority, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
 pub use trial::{Holding, ignores_default_user, upgrade};
 pub use upgrade::{UpgradeRequest, UpgradeTarget};

@@ -83,12 +83,32 @@ pub struct RevokeRequest {
     pub holder: String,
 }
 
-/// Plans new certificates for all installed nodes, and a new authority if the request asks for one.
-pub fn rotate(
+/// Plans the first of two steps to a new authority: all nodes trust it, and it signs nothing yet. Clients can
+/// then get both authorities, before [`rotate`] completes the change.
+pub fn prepare_authority(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RotateRequest,
 ) -> Result<Plan, PlanRefusals> {
+    let name = &request.cluster;
+    let installed = nodes_to_rotate(inventory, observed, request, false)?;
+    let mut builder = RotationBuilder { inventory, nodes: &installed, steps: Steps::default(), next_turn: 0 };
+    builder.prepare_authority(name);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
+    plan.ring_version = ring_version(observed, &inventory.nodes_of(name));
+    plan.steps = builder.steps.into_numbered();
+    plan.impact.push("every node also trusts a new authority, and keeps its certificate".into());
+    plan.undo = format!("not needed; the new authority signs nothing before: tls rotate -n {name} --ca");
+    plan.check(inventory, observed)
+}
+
+/// Returns the installed nodes of the cluster, if all of them can take part in a rotation.
+fn nodes_to_rotate<'a>(
+    inventory: &'a Inventory,
+    observed: &'a ObservedState,
+    request: &RotateRequest,
+    may_be_lost: bool,
+) -> Result<Vec<ObservedNode<'a>>, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);
@@ -102,12 +122,22 @@ pub fn rotate(
         PlanRefusals::unless_empty(others.into_iter().map(refusal).collect())?;
     }
     PlanRefusals::unless_empty(installed.iter().filter_map(cannot_read_key).collect())?;
-    let is_lost = !request.authorities.contains_key(name);
-    if is_lost && !request.ca {
+    if !may_be_lost && !request.authorities.contains_key(name) {
         return Err(Refusal::authority_lost(name).into());
     }
     PlanRefusals::unless_empty(replaced_authorities(inventory, observed, &request.authorities))?;
+    Ok(installed)
+}
 
+/// Plans new certificates for all installed nodes, and a new authority if the request asks for one.
+pub fn rotate(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RotateRequest,
+) -> Result<Plan, PlanRefusals> {
+    let name = &request.cluster;
+    let installed = nodes_to_rotate(inventory, observed, request, request.ca)?;
+    let (nodes, is_lost) = (inventory.nodes_of(name), !request.authorities.contains_key(name));
     let mut builder = RotationBuilder { inventory, nodes: &installed, steps: Steps::default(), next_turn: 0 };
     if is_lost {
         builder.replace_lost_authority(name)?
@@ -219,7 +249,7 @@ fn disconnection_impact(inventory: &Inventory, observed: &ObservedState, name: &
     }
     let parameters =
         inventory.servers_of(name).first().and_then(|node| crate::render::node_config(inventory, node));
-    if inventory.pairs_of(name).any(|pair| pair.password_sha256.is_some() && !pair.listen.starts_with('/')) {
+    if inventory.pairs_of(name).any(|pair| pair.password_sha256.is_some() && pair.certificate.is_none()) {
         lines.push(format!(
             "applications that use TLS cannot connect until they trust the new authority: tls show -n {name} --ca"
         ));
@@ -253,9 +283,13 @@ struct RotationBuilder<'a> {
 }
 
 impl RotationBuilder<'_> {
-    fn authority(&mut self, name: &ClusterName) {
+    fn prepare_authority(&mut self, name: &ClusterName) {
         self.rotate(name, AuthorityStep::Begin);
         self.update_trust();
+    }
+
+    fn authority(&mut self, name: &ClusterName) {
+        self.prepare_authority(name);
         self.rotate(name, AuthorityStep::Switch);
         self.rotate_leaves();
         self.rotate(name, AuthorityStep::End);

@@ -30,7 +30,7 @@ use dkc_net::certificates::params::params;
 use dkc_platform::durable_file;
 use rcgen::{BasicConstraints, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256};
 pub(crate) use revoked::{save_revocations, saved_revocations};
-pub(crate) use rotation::{begin_rotation, end_rotation, replace_lost, retire, switch};
+pub(crate) use rotation::{begin_rotation, end_rotation, is_prepared, replace_lost, retire, switch};
 pub(crate) use sign::Subject;
 pub(crate) use token::new_token;
 

@@ -46,6 +46,11 @@ pub(crate) fn rotation(
     })
 }
 
+/// Returns whether a next authority exists that does not sign yet.
+pub(crate) fn is_prepared(root: &Path, cluster: &ClusterName, id: ClusterId) -> bool {
+    matches!(rotation(root, cluster, id), Ok(Rotation::Started))
+}
+
 /// Creates the next authority, unless a rotation is in progress.
 pub(crate) fn begin_rotation(
     root: &Path,
