@@ -12,6 +12,7 @@ use dkc_cluster::config::{
 use super::next_command::NextCommand;
 use super::{Change, EditError, EditOutcome, check_listen, known_slave};
 use crate::wanted::model::{Inventory, Slave};
+use crate::wanted::protection::is_protected;
 use crate::wanted::siblings::{adopt_password, share_password, siblings};
 use crate::wanted::socket_users::socket_users;
 
@@ -154,21 +155,14 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     Ok(EditOutcome::from(inventory, after, lines))
 }
 
-/// Refuses a pair without a password if every pair on a TCP port that reaches its keys has one. If no pair
-/// names the namespace, the Redis pairs that have it as a database reach it.
+/// Refuses a pair without a password if its keys need one so far.
 pub(super) fn check_protection(
     inventory: &Inventory,
     cluster: &ClusterName,
     pair: &Pair,
 ) -> Result<(), EditError> {
     let namespace = inventory.serving_namespace(cluster, &pair.namespace);
-    let on_ports = || inventory.pairs_of(cluster).filter(|other| !other.listen.starts_with('/'));
-    let mut others = Vec::from_iter(on_ports().filter(|other| other.namespace == namespace));
-    if others.is_empty() {
-        others.extend(on_ports().filter(|other| other.other_databases().any(|name| name == namespace)));
-    }
-    let is_protected = !others.is_empty() && others.iter().all(|other| other.password_sha256.is_some());
-    if is_protected && pair.password_sha256.is_none() {
+    if pair.password_sha256.is_none() && is_protected(inventory.pairs_of(cluster), &namespace) {
         Err(EditError::OpenPair { namespace, is_socket: pair.listen.starts_with('/') })
     } else {
         Ok(())

@@ -7,6 +7,7 @@ pub mod model;
 pub mod names;
 pub mod parameters;
 pub(crate) mod plain_apps;
+pub(crate) mod protection;
 pub(crate) mod record;
 mod record_texts;
 pub(crate) mod siblings;

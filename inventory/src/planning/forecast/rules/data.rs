@@ -5,6 +5,7 @@ use dkc_cluster::config::{NodeConfig, Pair, paths};
 use super::{RuleInputs, Verdict};
 use crate::planning::{HostAction, Step};
 use crate::wanted::model::NodeName;
+use crate::wanted::protection::is_protected;
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     case.plan
@@ -34,28 +35,48 @@ fn pair_losses(case: &RuleInputs<'_>, step: &Step) -> Option<Vec<String>> {
         step.node.as_ref().filter(|node| matches!(node, NodeName::Slave(cluster, _) if cluster == name))?;
     let HostAction::WriteFile { path, text, .. } = step.action.on_host()? else { return None };
     let after = path.ends_with(paths::CONFIG).then(|| NodeConfig::parse(text, paths::CONFIG))?.ok()?;
-    let before = case.observed.node(node)?.written_config()?;
+    let before = deployed_pairs(case, node);
     let mut lines = Vec::new();
-    for old in before.pairs() {
-        let (listen, namespace) = (&old.listen, &old.namespace);
-        let successors = || after.pairs().iter().filter(|new| new.namespace == *namespace);
-        if old.upstream.is_some() && successors().all(|new| new.upstream.is_none()) {
+    for Pair { listen, namespace, .. } in before.iter().filter(|old| old.upstream.is_some()) {
+        if after.pairs().iter().all(|new| new.namespace != *namespace || new.upstream.is_none()) {
             lines.push(format!(
                 "{listen} of {node} no longer serves the keys that only its upstream has; from a Redis, data migrate \
                  --keep-existing copies them"
             ));
         }
+    }
+    let is_same = |old: &Pair, new: &Pair| (&old.listen, &old.namespace) == (&new.listen, &new.namespace);
+    let was_open = |new: &Pair| before.iter().any(|old| is_same(old, new) && old.password_sha256.is_none());
+    let all_before = std::cell::LazyCell::new(|| {
+        let slaves = case.inventory.nodes_of(name).into_iter().filter(|node| !node.is_server());
+        Vec::from_iter(slaves.flat_map(|slave| deployed_pairs(case, &slave)))
+    });
+    for new in after.pairs().iter().filter(|new| new.password_sha256.is_none() && !was_open(new)) {
         // A pair that has moved to another address succeeds the old one too.
-        let is_new = |new: &Pair| before.pairs().iter().all(|it| it.listen != new.listen);
-        let has_moved = successors().all(|new| new.listen != *listen);
-        let is_opened = |new: &&Pair| {
-            new.password_sha256.is_none() && (new.listen == *listen || has_moved && is_new(new))
+        let succeeds = |old: &Pair| {
+            old.password_sha256.is_some()
+                && old.namespace == new.namespace
+                && (old.listen == new.listen || after.pairs().iter().all(|it| !is_same(old, it)))
         };
-        if let Some(Pair { listen, .. }) =
-            successors().find(is_opened).filter(|_| old.password_sha256.is_some())
-        {
-            lines.push(format!("{listen} of {node} serves {namespace} without a password"));
+        if before.iter().any(succeeds) || is_protected(all_before.iter(), &new.namespace) {
+            lines.push(format!("{} of {node} serves {} without a password", new.listen, new.namespace));
         }
     }
     Some(lines)
+}
+
+/// Returns the pairs that a slave has before the plan. If it was not observed, only its registered pairs with
+/// a password count, because the others may be the ones that are about to be opened.
+fn deployed_pairs(case: &RuleInputs<'_>, node: &NodeName) -> Vec<Pair> {
+    let is_observed = case.inventory.host_of(node).is_some_and(|host| case.observed.facts(&host).is_some());
+    match node {
+        NodeName::Slave(_, id) if !is_observed && case.inventory.deployed_of(node).is_some() => {
+            let pairs = case.inventory.slaves[id].pairs.iter();
+            pairs.filter(|pair| pair.password_sha256.is_some()).cloned().collect()
+        }
+        _ => {
+            let written = case.observed.node(node).and_then(|view| view.written_config());
+            written.map(|config| config.pairs().to_vec()).unwrap_or_default()
+        }
+    }
 }

@@ -1,0 +1,15 @@
+//! Decides whether the keys of a namespace need a password.
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::Pair;
+
+/// Returns whether every pair on a TCP port that reaches the keys has a password. If no pair names the
+/// namespace, the Redis pairs that have it as a database reach it.
+pub(crate) fn is_protected<'p>(pairs: impl Iterator<Item = &'p Pair>, namespace: &Namespace) -> bool {
+    let (mut reaching, others): (Vec<_>, Vec<_>) =
+        pairs.filter(|pair| !pair.is_on_socket()).partition(|pair| pair.namespace == *namespace);
+    if reaching.is_empty() {
+        reaching.extend(others.into_iter().filter(|pair| pair.other_databases().any(|it| it == *namespace)));
+    }
+    !reaching.is_empty() && reaching.iter().all(|pair| pair.password_sha256.is_some())
+}
