@@ -1,6 +1,7 @@
 //! Runs preflight checks on the facts that hosts report. A finding is graded `fail` if `deploy` or `start`
 //! would refuse to run, and `warn` if it is a weakness that does not stop them. Both grades come with advice.
 
+mod access;
 mod certificates;
 mod host;
 mod network;
@@ -42,9 +43,9 @@ pub struct Finding {
     pub host: HostAddress,
     /// The seriousness of the finding.
     pub grade: Grade,
-    /// One of `login`, `host key`, `architecture`, `disk`, `clock`, `directory`, `port`, `mesh`, `server`,
-    /// `slave`, `cluster`, `machine`, `service`, `certificate`, `isolation` and `tools`, or a topic of the
-    /// checklist for production.
+    /// One of `login`, `host key`, `architecture`, `disk`, `clock`, `directory`, `port`, `access`, `mesh`,
+    /// `server`, `slave`, `cluster`, `machine`, `service`, `certificate`, `isolation` and `tools`, or a topic
+    /// of the checklist for production.
     pub topic: &'static str,
     /// A description of the finding, without advice.
     pub what: String,
@@ -107,6 +108,7 @@ pub fn check(
                 findings.push(host::service(address, facts));
                 findings.extend(host::obstacles(address, facts));
                 findings.extend(network::ports(&selected, address, facts));
+                findings.extend(access::open_pairs(&selected, address, facts));
                 findings.extend(certificates::certificates(&selected, address, facts));
                 findings.extend(network::mesh(&selected, observed, address, facts));
                 let known: Vec<String> =
