@@ -86,8 +86,9 @@ impl Job {
             Some(Exit::NotConfirmed) => "not confirmed",
             Some(_) => "failed",
         };
-        let is_done = self.exit.get() == Some(&Exit::Done);
-        let file = self.file.as_ref().filter(|_| is_done && transcript.secret.is_some());
+        // A job that has failed or was stopped may have stored the password that it has printed.
+        let has_output = transcript.secret.as_ref().is_some_and(|output| !output.is_empty());
+        let file = self.file.as_ref().filter(|_| has_output && !self.is_open());
         json!({ "id": self.id, "line": self.line, "state": state, "file": file })
     }
 
@@ -154,4 +155,30 @@ fn session_of(job: &Job, outer: &Session) -> Session {
     let session =
         Session::new(outer.store.clone(), ui, settings, job.interrupt.clone(), true, outer.command_loop);
     Session { fleet: outer.fleet.clone(), is_playground: outer.is_playground, ..session }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_offered_once_its_job_has_ended_in_any_way() {
+        for exit in [Exit::Done, Exit::Failed, Exit::PartlyApplied] {
+            let (remote, file) = (Remote::new(true), Some("password.txt".to_owned()));
+            let job = Job {
+                id: 1,
+                line: String::new(),
+                file,
+                remote,
+                interrupt: Interrupt::default(),
+                exit: OnceLock::new(),
+            };
+            job.remote.transcript().secret = Some(b"word".to_vec());
+            assert!(job.summary()["file"].is_null());
+            job.exit.get_or_init(|| exit);
+            assert_eq!(job.summary()["file"], "password.txt");
+            assert_eq!(job.take_secret(), Some(b"word".to_vec()));
+            assert!(job.summary()["file"].is_null());
+        }
+    }
 }
