@@ -285,8 +285,16 @@ pub(super) async fn listing(session: &mut Session, show_args: &Args) -> Result<L
             let mut rows = applications::rows(inventory);
             let serving = |row: &Row, name| inventory.serving_namespace(&row.cluster, name) == row.namespace;
             rows.retain(|row| args.namespace.as_ref().is_none_or(|name| serving(row, name)));
-            let mut listing =
-                Listing::new(&["application", "cluster", "namespace", "address", "access", "quota", "hosts"]);
+            let mut listing = Listing::new(&[
+                "application",
+                "cluster",
+                "namespace",
+                "protocol",
+                "address",
+                "access",
+                "quota",
+                "hosts",
+            ]);
             for row in &rows {
                 listing.add(row, &[("address", &row.addresses.join(", ")), ("hosts", &row.hosts.join(", "))]);
             }

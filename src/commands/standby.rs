@@ -156,9 +156,10 @@ async fn promote(session: &mut Session, name: &ClusterName, is_forced: bool) -> 
         observe_pair(session, "standby", name).await?
     };
     let plan = planning::promote_standby(&inventory, &observed, &operation::begin(session), name, is_forced);
-    let plan = plan.map_err(operation::refused("standby"))?;
+    let mut plan = plan.map_err(operation::refused("standby"))?;
     let was_primary = plan.is_empty();
-    operation::carry_out(session, plan, InventoryChanges::default()).await?;
+    let changes = add_quotas(session, (&inventory, &observed), name, is_forced, &mut plan);
+    operation::carry_out(session, plan, changes).await?;
     let Some(StandbyStatus { partner, .. }) = role_of(&inventory, &observed, name) else { return Ok(()) };
     // An earlier promotion may have been interrupted before it moved the backup node.
     let is_continuous = |name| inventory.recorded_backup_node(name).map(|node| node.settings.is_continuous);
@@ -168,6 +169,41 @@ async fn promote(session: &mut Session, name: &ClusterName, is_forced: bool) -> 
         return Ok(());
     }
     Box::pin(follow_promotion(session, (&partner, name), is_forced, !was_primary)).await
+}
+
+/// Makes a promotion begin by giving the standby the quotas of its primary, where they differ. If that is not
+/// possible, the plan only names them.
+fn add_quotas(
+    session: &Session,
+    (inventory, observed): (&Inventory, &ObservedState),
+    name: &ClusterName,
+    is_forced: bool,
+    plan: &mut planning::Plan,
+) -> InventoryChanges {
+    let primary = RingFacts::of(inventory, observed, name).and_then(|facts| facts.partner(inventory));
+    let edited = primary.map(|primary| edit::copy_quotas(inventory, primary, name));
+    let Some(edited) = edited.filter(|edited| edited.is_changed && !plan.is_empty()) else {
+        return InventoryChanges::default();
+    };
+    let request = planning::ApplyRequest {
+        operation: operation::begin(session),
+        clusters: vec![name.clone()],
+        authorities: super::deploy::authorities_of(session, inventory, [name].into_iter())
+            .unwrap_or_default(),
+        allow_silent: true,
+        allow_no_quorum: false,
+    };
+    let Some(with_quotas) = planning::promote_with_quotas(&edited.inventory, observed, &request, is_forced)
+    else {
+        let differs =
+            |line| format!("{line}, but {name} keeps its own quotas; modify app --quota changes them");
+        plan.impact.extend(edited.lines.iter().map(differs));
+        return InventoryChanges::default();
+    };
+    *plan = with_quotas;
+    plan.base = inventory.generation;
+    plan.impact.extend(edited.lines.iter().map(|line| format!("{line}, and from now on in {name}")));
+    InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(plan) }
 }
 
 /// Moves the backups and alerts after `resume` has completed a plan, if that plan is a promotion.

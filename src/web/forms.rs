@@ -17,6 +17,8 @@ const COMMON_FORMS: &str = include_str!("page/forms.json");
 const UNUSED_OPTIONS: [&str; 3] = ["help", "follow", "watch"];
 /// The options with which a command prints a new password.
 const PASSWORD_OPTIONS: [&str; 2] = ["--password", "--tls"];
+/// The options without which `register app` may print one anyway.
+const NO_USUAL_PASSWORD: [&str; 2] = ["--no-password", "--memcached"];
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Form {
@@ -180,7 +182,9 @@ fn declared_fields(command: &'static Command) -> Vec<Field> {
 impl Form {
     /// Returns the name of the file for the output of these words, if it is a secret.
     pub(crate) fn secret_file(&self, words: &[String]) -> Option<String> {
-        let has_password = words.iter().any(|word| PASSWORD_OPTIONS.contains(&word.as_str()));
+        let has = |option: &&str| words.iter().any(|word| word == option);
+        let has_usual = self.command == "register app" && !NO_USUAL_PASSWORD.iter().any(has);
+        let has_password = has_usual || PASSWORD_OPTIONS.iter().any(has);
         self.file.clone().or(has_password.then(|| "password.txt".into()))
     }
 

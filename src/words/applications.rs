@@ -1,10 +1,11 @@
-//! Finds applications by their names. An application is a namespace with its Redis pairs, and its name is
-//! that of the namespace without braces, so the name outlasts a change of layout.
+//! Finds applications by their names. An application is a namespace with its pairs, and its name is that
+//! of the namespace without braces, so the name outlasts a change of layout.
 
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::Gather;
+use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName};
 
@@ -29,7 +30,8 @@ pub(crate) fn name_of(namespace: &Namespace) -> &str {
 }
 
 /// Returns the applications that have or once had this name. If `cluster` has such an
-/// application, the applications of other clusters are left out.
+/// application, the applications of other clusters are left out. One for memcached yields its name to one
+/// for Redis.
 pub(crate) fn named(inventory: &Inventory, cluster: Option<&ClusterName>, word: &str) -> Vec<App> {
     let forms =
         Vec::from_iter([word.to_owned(), format!("{{{word}}}")].iter().filter_map(|it| it.parse().ok()));
@@ -40,11 +42,16 @@ pub(crate) fn named(inventory: &Inventory, cluster: Option<&ClusterName>, word: 
     if found.iter().any(|app| Some(&app.cluster) == cluster) {
         found.retain(|app| Some(&app.cluster) == cluster);
     }
+    let speaks_redis = |app: &App| app.protocol(inventory) == Some(Protocol::Redis);
+    if found.iter().any(speaks_redis) {
+        found.retain(speaks_redis);
+    }
     found
 }
 
+/// Returns the slaves that have any pair of the application's namespace.
 pub(crate) fn slaves_of(inventory: &Inventory, app: &App) -> Vec<NodeName> {
-    let ids: BTreeSet<_> = app.pairs(inventory).into_iter().map(|(id, _)| id).gather();
+    let ids: BTreeSet<_> = app.all_pairs(inventory).into_iter().map(|(id, _)| id).gather();
     ids.into_iter().map(|id| app.slave(id)).collect()
 }
 
@@ -66,7 +73,8 @@ pub(crate) struct Row {
     pub cluster: ClusterName,
     pub namespace: Namespace,
     pub addresses: Vec<String>,
-    /// `open`, `password` or `TLS and password`.
+    pub protocol: Option<Protocol>,
+    /// `open`, `partly open`, `password` or `TLS and password`.
     pub access: &'static str,
     pub quota: Option<String>,
     pub hosts: Vec<String>,
@@ -85,11 +93,13 @@ pub(crate) fn rows(inventory: &Inventory) -> Vec<Row> {
             ),
             access: match pairs.iter().find(|(_, pair)| pair.password_sha256.is_some()) {
                 None => "open",
+                Some(_) if app.all_pairs(inventory).iter().any(|(_, pair)| pair.is_open()) => "partly open",
                 Some((id, pair)) if inventory.allows_no_tls(*id, pair) => "password",
                 Some(_) => "TLS and password",
             },
             quota: quota.map(|it| format!("{} ({})", dkc_base::units::format_size(it.bytes_max), it.policy)),
             hosts: hosts.iter().map(|host| inventory.name_of(host).to_string()).collect(),
+            protocol: app.protocol(inventory),
             cluster: app.cluster,
             namespace: app.namespace,
         }

@@ -28,9 +28,10 @@ mod value_limits;
 
 pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
+pub(crate) use app::check_own_keys;
 pub use app::{
-    App, RegisterApp, modify_app, register_app_pairs, register_app_slaves, set_app_quota, set_app_tls,
-    unregister_app,
+    App, AppPassword, RegisterApp, copy_quotas, modify_app, parse_app_quota, register_app_pairs,
+    register_app_slaves, set_app_quota, unregister_app,
 };
 pub use backup_node::{backup_hosts, forget_backup_node, set_backup_node};
 pub use cluster::{

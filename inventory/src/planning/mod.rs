@@ -144,7 +144,9 @@ use serde::{Deserialize, Serialize};
 pub use slaves::{InactiveSlaves, SlavesRequest, update_slaves};
 pub use splitting::SplitPlan;
 pub use staleness::{InventoryDigest, check_unchanged};
-pub use standby::{StandbyRequest, create_standby, link_token_label, promote_standby, remove_standby};
+pub use standby::{
+    StandbyRequest, create_standby, link_token_label, promote_standby, promote_with_quotas, remove_standby,
+};
 pub use standby_limits::standby_limit_differences;
 pub use start::{StartRequest, start};
 pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};

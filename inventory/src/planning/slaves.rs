@@ -1,5 +1,5 @@
 //! Plans the changes that bring some slaves of a running cluster up to date, for `register app`, `modify app`
-//! and `apply FILE`. It changes no server, and replaces no installed program.
+//! and `apply FILE`. It replaces no installed program.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -43,6 +43,9 @@ pub struct SlavesRequest {
     pub cluster: ClusterName,
     /// The slaves to update.
     pub slaves: Vec<NodeName>,
+    /// Installed nodes that only get their files, such as the servers that enforce a new quota. They may
+    /// belong to the cluster's partner.
+    pub others: Vec<NodeName>,
     /// The generation on disk, which does not include the command's edit yet.
     pub base: Generation,
     /// Whether to install and start the slaves that do not run.
@@ -74,12 +77,12 @@ pub fn update_slaves(
     let (new, installed): (Vec<_>, Vec<_>) = slaves.iter().cloned().partition(is_new);
     let apply = ApplyRequest {
         operation: operation.clone(),
-        clusters: vec![cluster.clone()],
+        clusters: inventory.clusters.keys().cloned().collect(),
         authorities: authorities.clone(),
         allow_silent: request.allow_silent,
         allow_no_quorum: false,
     };
-    let mut plan = apply_to(inventory, observed, &apply, &installed)?;
+    let mut plan = apply_to(inventory, observed, &apply, &[&request.others[..], &installed].concat())?;
     if let InactiveSlaves::Start(program) = &request.inactive {
         plan.append(draft_starts(inventory, observed, operation, &installed)?);
         let deploy = DeployRequest::new(operation, program, authorities);

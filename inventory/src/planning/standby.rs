@@ -1,7 +1,6 @@
 //! Plans `standby create`, `standby promote` and `standby remove`.
 //!
-//! The clusters themselves store who follows whom, so the inventory does not change and a plan holds no
-//! token.
+//! The clusters themselves store who follows whom, so neither the inventory nor a plan holds a token.
 
 mod advice;
 pub(super) mod link;
@@ -14,6 +13,7 @@ use dkc_cluster::feed::{ClusterRole, StandbyStatus, is_link};
 use dkc_cluster::meta::{RevokedSlave, TokenEnd, TokenView};
 use dkc_cluster::promotion::PAUSE_MAX;
 
+use super::apply::{ApplyRequest, apply_to};
 use super::backup::{serving_ring, set_only_step};
 use super::forecast::Draft;
 use super::header::endpoints;
@@ -261,10 +261,40 @@ pub fn promote_standby(
     cluster: &ClusterName,
     is_forced: bool,
 ) -> Result<Plan, PlanRefusals> {
+    draft_promotion(inventory, observed, operation, cluster, is_forced)?.check(inventory, observed)
+}
+
+/// Like [`promote_standby`], but the standby's nodes first reload their files, which have new quotas.
+/// Returns `None` if that takes more than a reload, because nothing may delay or prevent a failover.
+pub fn promote_with_quotas(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &ApplyRequest,
+    is_forced: bool,
+) -> Option<Plan> {
+    let cluster = request.clusters.first()?;
+    let mut nodes = inventory.nodes_of(cluster);
+    nodes.retain(|node| inventory.deployed_of(node).is_some());
+    let mut plan =
+        apply_to(inventory, observed, request, &nodes).ok().filter(|it| it.danger <= Danger::Reversible)?;
+    let promotion = draft_promotion(inventory, observed, &request.operation, cluster, is_forced).ok()?;
+    plan.undo.clone_from(&promotion.undo);
+    plan.append(promotion);
+    plan.accepted.no_quorum = None;
+    plan.check(inventory, observed).ok()
+}
+
+fn draft_promotion(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    operation: &Operation,
+    cluster: &ClusterName,
+    is_forced: bool,
+) -> Result<Draft, PlanRefusals> {
     let pair_advice = |refused| with_pair_advice(inventory, observed, cluster, refused);
     let status = pair_status(inventory, observed, cluster).map_err(pair_advice)?;
     if status.role == ClusterRole::Primary {
-        return Draft::new(inventory, operation, Danger::Read).check(inventory, observed);
+        return Ok(Draft::new(inventory, operation, Danger::Read));
     }
     check_promotion(cluster, status, is_forced).map_err(pair_advice)?;
     let partner = &status.partner;
@@ -286,7 +316,7 @@ pub fn promote_standby(
     }
     plan.undo = format!("standby create -n {cluster} --as {partner}, then standby promote -n {partner}");
     set_only_step(&mut plan, inventory, observed, cluster, ClusterAction::Promote { is_forced });
-    plan.check(inventory, observed)
+    Ok(plan)
 }
 
 /// Refuses a standby without a complete copy. Unless the promotion is forced, it also refuses a cluster that

@@ -1,12 +1,12 @@
 //! Tests and prints the connections of an application.
 //!
-//! *Invariant:* the password is printed only on standard output.
+//! *Invariant:* a generated password is printed only on standard output, and a given one is never printed.
 
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, NodeAddress, SlaveId};
 use dkc_base::text::join;
-use dkc_cluster::config::{Pair, paths};
+use dkc_cluster::config::{Emulation, Pair, Protocol, Vocabulary, paths};
 use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::ObservedState;
@@ -21,6 +21,23 @@ use crate::hosts::fleet::{HostError, STEP_LIMIT, Script};
 use crate::hosts::observe::{self, WIDTH};
 use crate::ui::Listing;
 
+/// The password that a command knows.
+pub(super) struct Login {
+    pub password: NewPassword,
+    /// Otherwise the operator has given it.
+    pub is_generated: bool,
+}
+
+impl Login {
+    pub(super) fn generated() -> Result<Login, CommandError> {
+        Ok(Login { password: NewPassword::generate()?, is_generated: true })
+    }
+
+    pub(super) fn given(password: NewPassword) -> Login {
+        Login { password, is_generated: false }
+    }
+}
+
 /// One pair as its clients see it. This is also the document of `-o json`.
 #[derive(serde::Serialize)]
 struct Connection {
@@ -29,13 +46,18 @@ struct Connection {
     host: HostAddress,
     slave: SlaveId,
     address: NodeAddress,
+    protocol: Protocol,
     url: String,
+    /// The name of the master, if the pair also answers as a Sentinel.
+    sentinel: Option<String>,
     /// Only the command that has generated the password knows it.
     password: Option<String>,
     /// The path on the host.
     ca_file: Option<String>,
     #[serde(flatten)]
     result: TestResult,
+    #[serde(skip)]
+    pair: Pair,
 }
 
 pub(super) struct Connections<'a> {
@@ -43,6 +65,7 @@ pub(super) struct Connections<'a> {
     /// The facts from before the plan.
     observed: &'a ObservedState,
     app: &'a App,
+    login: Option<Login>,
     list: Vec<Connection>,
 }
 
@@ -53,10 +76,10 @@ impl<'a> Connections<'a> {
         observed: &'a ObservedState,
         app: &'a App,
         slaves: &[NodeName],
-        password: Option<NewPassword>,
+        login: Option<Login>,
     ) -> Self {
-        let password = password.map(|NewPassword(text)| text);
-        let login = password.as_ref().map(|text| format!("default:{text}@")).unwrap_or_default();
+        let password = login.as_ref().filter(|it| it.is_generated).map(|it| it.password.0.clone());
+        let user = password.as_ref().map(|text| format!("default:{text}@")).unwrap_or_default();
         let connection = |(slave, pair): (SlaveId, &Pair)| {
             let node = app.slave(slave);
             let host = inventory.host_of(&node).filter(|_| slaves.contains(&node))?;
@@ -68,22 +91,33 @@ impl<'a> Connections<'a> {
             Some(Connection {
                 cluster: app.cluster.clone(),
                 namespace: app.namespace.clone(),
-                url: format!("{}://{login}{address}", if has_tls { "rediss" } else { "redis" }),
+                protocol: pair.protocol,
+                url: match (pair.protocol, has_tls) {
+                    (Protocol::Redis, false) => format!("redis://{user}{address}"),
+                    (Protocol::Redis, true) => format!("rediss://{user}{address}"),
+                    (Protocol::Memcache, _) => format!("memcached://{user}{address}"),
+                },
+                sentinel: match &pair.emulate {
+                    Some(Emulation::Sentinel(name)) => Some(name.clone()),
+                    _ => None,
+                },
+                pair: pair.clone(),
                 host,
                 slave,
                 address,
                 password: password.clone(),
-                ca_file: ca_file.filter(|_| has_tls),
+                ca_file: ca_file.filter(|_| has_tls && pair.certificate.is_none()),
                 result: TestResult::Skipped("the command has not completed".into()),
             })
         };
         let list = app.pairs(inventory).into_iter().filter_map(connection).collect();
-        Connections { inventory, observed, app, list }
+        Connections { inventory, observed, app, login, list }
     }
 
     /// Tests each pair from its host. Ctrl-C ends only the tests, so that the password is still printed.
     pub(crate) async fn test(&mut self, session: &Session, has_started_slaves: bool) {
         let (inventory, observed, app) = (self.inventory, self.observed, self.app);
+        let password = self.login.as_ref().map(|login| &login.password.0);
         let tests = self.list.iter_mut().map(|connection| async move {
             let node = app.slave(connection.slave);
             connection.result = match observed.facts(&connection.host) {
@@ -91,8 +125,16 @@ impl<'a> Connections<'a> {
                 Some(facts) if !has_started_slaves && !facts.node(&node).is_running() => {
                     TestResult::Skipped("the slave is stopped".into())
                 }
+                Some(facts)
+                    if connection.protocol == Protocol::Memcache
+                        && facts.node(&node).exists
+                        && facts.node(&node).vocabulary() < Vocabulary::NEWEST =>
+                {
+                    TestResult::Skipped("the slave runs an earlier release".into())
+                }
                 Some(facts) => {
-                    let result = connection.test(session, inventory, &node_dir(&facts.root, &node)).await;
+                    let dir = node_dir(&facts.root, &node);
+                    let result = connection.test(session, inventory, &dir, password).await;
                     result.unwrap_or_else(|error| TestResult::Failed(error.to_string()))
                 }
             };
@@ -113,6 +155,9 @@ impl<'a> Connections<'a> {
                 let line = if session.is_on_screen() { format!("URL:       {url}{hosts}") } else { url };
                 session.ui.data_line(&line);
             }
+            for (name, hosts) in self.hosts_by(|connection| connection.sentinel.clone()) {
+                session.ui.say(&format!("Sentinel:  master {name}, with the same address and login{hosts}"));
+            }
             for (path, hosts) in self.hosts_by(|connection| connection.ca_file.clone()) {
                 session.ui.say(&format!("CA file:   {path}{hosts}"));
             }
@@ -123,6 +168,8 @@ impl<'a> Connections<'a> {
         let (pairs, modify) = (self.app.pairs(self.inventory), self.app.modify_command());
         if self.list.iter().any(|connection| connection.password.is_some()) {
             session.ui.say("keep the URL, because dkc cannot show its password again");
+        } else if self.login.is_some() {
+            session.ui.say("clients log in as default with your password, which the URL leaves out");
         } else if pairs.iter().any(|(_, pair)| pair.password_sha256.is_some()) {
             session
                 .ui
@@ -173,7 +220,11 @@ impl Connection {
         session: &Session,
         inventory: &Inventory,
         dir: &str,
+        password: Option<&String>,
     ) -> Result<TestResult, HostError> {
+        if self.pair.certificate.is_some() {
+            return Ok(TestResult::Skipped("dkc does not know the authority of your certificate".into()));
+        }
         let host = observe::open(&session.fleet, inventory, &self.host).await?;
         if let Some(path) = &mut self.ca_file {
             let arguments = [path.as_str()];
@@ -184,15 +235,12 @@ impl Connection {
                 *path = format!("{dir}/{}", paths::TLS_CA);
             }
         }
-        let (address, ca_file, password) =
-            (self.address.clone(), self.ca_file.clone(), self.password.clone());
-        let has_password = inventory.slaves[&self.slave].pairs.iter().any(|pair| {
-            pair.password_sha256.is_some() && client_address(&self.host, pair).as_ref() == Some(&address)
-        });
-        if has_password && password.is_none() && ca_file.is_none() {
+        let (address, ca_file, password) = (self.address.clone(), self.ca_file.clone(), password.cloned());
+        let is_memcached = self.protocol == Protocol::Memcache;
+        if self.pair.password_sha256.is_some() && password.is_none() && (ca_file.is_none() || is_memcached) {
             return Ok(TestResult::Skipped("the login needs the password".into()));
         }
-        let test = ConnectionTest { address, ca_file, password };
+        let test = ConnectionTest { address, ca_file, password, is_memcached };
         Ok(test.run_on(&host, dir).await)
     }
 }

@@ -1,33 +1,35 @@
-//! `register app` connects an application to a cluster, and `modify app` changes its password. Both edit the
-//! application's pairs, roll them out in one plan, and test and print the connections.
-//!
-//! *Invariant:* a new password is printed whenever its digest was saved, even if the plan has failed.
+//! `register app` connects an application to a cluster, and `modify app` changes its password or quota. Both
+//! edit the application's pairs, roll them out in one plan, and test and print the connections.
 
 mod connections;
+pub(crate) mod password;
+mod rollout;
 pub(crate) mod unregister;
 
+use std::cmp::Ordering;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use dkc_base::ids::Namespace;
 use dkc_base::ordering::Gather;
 use dkc_base::text::{count, join};
-use dkc_inventory::edit::{self, App, EditOutcome, OldPassword, RegisterApp};
-use dkc_inventory::model::{Inventory, NodeName};
+use dkc_cluster::config::{Emulation, Protocol};
+use dkc_inventory::edit::{self, App, AppPassword, EditOutcome, OldPassword, RegisterApp};
+use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::planning::{self, ApplyRequest, InactiveSlaves, SlavesRequest};
-use dkc_kv::quota::{self, Quota};
+use dkc_inventory::planning::InactiveSlaves;
 use uuid::Uuid;
 
-use self::connections::Connections;
-use super::change_members::new_lock;
+use self::connections::Login;
+use self::password::GivenPasswordArgs;
+use self::rollout::{NewQuota, Rollout};
 use super::deploy;
 use super::launch::destinations;
 use super::launch::hosts::NewHostArgs;
 use super::register::pair::check_spread;
-use super::register::{Candidates, NewPassword, one_slot};
+use super::register::{Candidates, CertificateArgs, one_slot};
 use crate::errors::{CommandError, codes};
 use crate::execution::new_hosts::NewHosts;
-use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::hosts::observe::Scope;
 use crate::words::applications::{self, slaves_of};
@@ -37,7 +39,9 @@ use crate::words::syntax::{Context, Mark, Outline, Syntax};
 
 const REGISTER: &str = "register app";
 const MODIFY: &str = "modify app";
-const GENERATED: &str = "dkc generates the password of an application";
+const GENERATED: &str = "dkc generates a password, or reads it with --password-file or --password-env";
+const QUOTA_HELP: &str = "Limit its keys to SIZE, or none. At the limit, refuse rejects writes (the default), and lru \
+                          and ttl evict keys";
 
 // The words that identify an application.
 #[derive(Debug, clap::Args)]
@@ -47,7 +51,7 @@ struct NamedApp {
     app: Namespace,
     #[command(flatten)]
     of: OptionalCluster,
-    /// Use the namespace {APP}, where every script works (the default, unless APP is in use)
+    /// Use the namespace {APP}, where every script works (the default for Redis, unless APP is in use)
     #[arg(long)]
     one_slot: bool,
     /// Use the namespace APP, whose keys spread over all servers
@@ -55,16 +59,19 @@ struct NamedApp {
     spread: bool,
 }
 
-/// Connect an application: deploy a Redis pair on each of its hosts, test it, and print the URL
+/// Connect an application: deploy a pair on each of its hosts, test it, and print the URL
 ///
 /// A host that has no slave of the cluster gets one, and a new host is registered. You confirm one plan. Run
-/// the command again after a failure, or to add a host, which gets the same address and password. dkc prints
-/// the password only once, as a part of the URL, and stores only its digest.
+/// the command again after a failure, or to add a host, which gets the same address and password. A new Redis
+/// application gets a password. dkc prints it only once, as a part of the URL, and stores only its digest.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  register app shop --on 10.0.0.21 10.0.0.22 --password\n  register app shop --on admin@app3\n  register app pages --on @web --spread --dry-run\n  register app api --on 10.0.0.21 --tls --listen 0.0.0.0:6390"
+    after_help = "EXAMPLES\n  register app shop --on 10.0.0.21 10.0.0.22 --quota 2GiB\n  register app shop --on admin@app3\n  \
+                  register app wiki --on @web --memcached --quota 4GiB:lru\n  \
+                  register app jobs --on @web --sentinel mymaster --password-env JOBS_PASSWORD\n  \
+                  register app pages --on @web --spread --dry-run\n  register app api --on 10.0.0.21 --tls --listen 0.0.0.0:6390"
 )]
-#[command(add = register_syntax())]
+#[command(add = register_syntax(), mut_arg("cert_file", |arg| arg.requires("tls")))]
 pub struct RegisterArgs {
     #[command(flatten)]
     named: NamedApp,
@@ -72,16 +79,34 @@ pub struct RegisterArgs {
     /// @GROUP
     #[arg(long = "on", required = true, num_args = 1.., value_name = "HOST", add = crate::words::complete::hosts())]
     hosts: Vec<String>,
-    /// Require a password, which dkc generates. The pair stays on loopback, where it needs no TLS
-    #[arg(long, conflicts_with = "tls")]
+    /// Serve memcached clients. The keys are spread, and have a password only on request
+    #[arg(long, alias = "memcache")]
+    memcached: bool,
+    /// Also answer as a Sentinel whose master has this name
+    #[arg(long, value_name = "NAME", value_parser = sentinel, conflicts_with = "memcached")]
+    sentinel: Option<Emulation>,
+    /// Require a password, which dkc generates, but no TLS (the default for a new Redis application)
+    #[arg(long, group = "password_source", conflicts_with = "tls")]
     password: bool,
-    /// Require TLS and a password, which dkc generates. Clients on other hosts need this
+    #[command(flatten)]
+    given: GivenPasswordArgs,
+    /// Let every user of the hosts connect without a password
+    #[arg(long, group = "password_source", conflicts_with = "tls")]
+    no_password: bool,
+    /// Require TLS and a password. Clients on other hosts need this
     #[arg(long)]
     tls: bool,
+    #[command(flatten)]
+    certificate: CertificateArgs,
     /// A port on 127.0.0.1, or an address such as 0.0.0.0:6390 for clients on other hosts (default: the first
-    /// free port from 6380)
+    /// free port from 6380, or from 11212 for memcached)
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = listen_address)]
     listen: Option<SocketAddr>,
+    #[arg(long, value_name = "SIZE[:POLICY]", value_parser = parse_quota, help = QUOTA_HELP)]
+    quota: Option<NewQuota>,
+    /// With --quota, leave out the hosts of other nodes that do not answer
+    #[arg(long, requires = "quota")]
+    allow_silent: bool,
     #[command(flatten)]
     new_hosts: NewHostArgs,
 }
@@ -100,10 +125,12 @@ pub struct ModifyArgs {
     #[command(flatten)]
     named: NamedApp,
     /// Make a new password and print it once. Connections with the old password are closed
-    #[arg(long)]
+    #[arg(long, group = "password_source")]
     password: bool,
-    /// With --password, keep accepting the old password until --reset old-password
-    #[arg(long, requires = "password", conflicts_with = "reset")]
+    #[command(flatten)]
+    given: GivenPasswordArgs,
+    /// With a new password, keep accepting the old one until --reset old-password
+    #[arg(long, requires = "password_source", conflicts_with = "reset")]
     keep_old_password: bool,
     /// Reset a field to its default
     #[arg(long, value_name = "FIELD")]
@@ -111,21 +138,19 @@ pub struct ModifyArgs {
     /// Leave out hosts that do not answer. Their slaves keep their present passwords
     #[arg(long)]
     allow_silent: bool,
-    /// Limit its keys to SIZE, or none. At the limit, refuse rejects writes (the default), and lru and ttl
-    /// evict keys
-    #[arg(long, value_name = "SIZE[:POLICY]", value_parser = parse_quota, conflicts_with_all = ["password", "reset"])]
+    #[arg(long, value_name = "SIZE[:POLICY]", value_parser = parse_quota, help = QUOTA_HELP)]
     quota: Option<NewQuota>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct NewQuota(Option<Quota>);
+fn sentinel(name: &str) -> Result<Emulation, String> {
+    format!("sentinel:{name}").parse()
+}
 
 fn parse_quota(word: &str) -> Result<NewQuota, String> {
     if has("none off", word) {
         return Ok(NewQuota(None));
     }
-    let policy = if word.contains(':') { "" } else { ":refuse" };
-    Ok(NewQuota(quota::parse(&format!("app:{word}{policy}"))?.into_values().next()))
+    Ok(NewQuota(Some(edit::parse_app_quota(word)?)))
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -141,10 +166,9 @@ pub(super) fn syntax() -> Syntax {
 
 fn register_syntax() -> Syntax {
     syntax()
-        .told_by("on tls password one-slot spread")
+        .told_by("on tls password one-slot spread sentinel")
         .search("application url")
         .prepare(on_only_host)
-        .redirect("--quota", "help modify app")
         .idiom("#add app|application KEY ...", "KEY")
         .at_prompt()
         .refuse(
@@ -157,7 +181,7 @@ fn register_syntax() -> Syntax {
 
 fn modify_syntax() -> Syntax {
     syntax()
-        .told_by("password one-slot spread allow-silent quota")
+        .told_by("password password-env one-slot spread allow-silent quota")
         .idiom("quota set KEY to? SIZE", "KEY --quota SIZE")
         .idiom("set|change quota|limit of|for? app? APP to? SIZE", "APP --quota SIZE")
         .at_prompt()
@@ -206,7 +230,7 @@ fn listen_address(word: &str) -> Result<SocketAddr, &'static str> {
 
 impl NamedApp {
     /// Returns the application that has pairs under this name, or else chooses a namespace as a pair does.
-    async fn resolve(&self, session: &Session, verb: &str) -> Result<App, CommandError> {
+    async fn resolve(&self, session: &Session, verb: &str, is_memcached: bool) -> Result<App, CommandError> {
         let (inventory, cluster) = (session.inventory()?, session.cluster_name(self.of.name.as_ref())?);
         operation::cluster_servers(verb, &inventory, &cluster)?;
         let app = |namespace: &Namespace| App {
@@ -219,13 +243,16 @@ impl NamedApp {
         let candidates = Candidates {
             spread: self.app.clone(),
             one_slot: one_slot(self.app.clone())?,
-            prefers_spread: false,
+            prefers_spread: is_memcached,
         };
-        let has_pairs = |namespace: &Namespace| !app(namespace).pairs(&inventory).is_empty();
-        let namespace = match (has_pairs(&candidates.one_slot), has_pairs(&candidates.spread)) {
+        // Of two applications with this name, the one with the wanted protocol is meant.
+        let fit = |namespace: &Namespace| {
+            app(namespace).protocol(&inventory).map(|it| (it == Protocol::Memcache) == is_memcached)
+        };
+        let namespace = match fit(&candidates.one_slot).cmp(&fit(&candidates.spread)) {
             _ if self.one_slot || self.app.tag().is_some() => candidates.one_slot,
-            (true, false) => candidates.one_slot,
-            (false, true) => candidates.spread,
+            Ordering::Greater => candidates.one_slot,
+            Ordering::Less => candidates.spread,
             _ => candidates.choose(session, &inventory, Some(&cluster)).await?,
         };
         Ok(app(&namespace))
@@ -241,7 +268,7 @@ impl NamedApp {
         {
             self.of.name = Some(only.cluster.clone());
         }
-        let app = self.resolve(session, verb).await?;
+        let app = self.resolve(session, verb, false).await?;
         if !app.pairs(&inventory).is_empty() {
             return Ok(app);
         }
@@ -257,8 +284,19 @@ impl NamedApp {
 }
 
 pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Result<(), CommandError> {
-    let app = args.named.resolve(session, REGISTER).await?;
-    let (inventory, password) = (session.inventory()?, NewPassword::generate_if(args.tls || args.password)?);
+    let login = args.given.read()?.map_or_else(Login::generated, |password| Ok(Login::given(password)))?;
+    let password = match login.password.hash() {
+        _ if args.no_password => AppPassword::Declined,
+        hash if !login.is_generated => AppPassword::Given(hash),
+        hash if args.tls || args.password => AppPassword::Any(hash),
+        hash => AppPassword::Usual(hash),
+    };
+    let app = args.named.resolve(session, REGISTER, args.memcached).await?;
+    let (inventory, certificate) = (session.inventory()?, args.certificate.files());
+    if args.memcached && app.namespace == Namespace::default() {
+        return Err(CommandError::usage("an application for memcached needs another name than default")
+            .next("help register app"));
+    }
     warn_of_namesake(session, &inventory, &args.named.app, &app);
     let wanted = args.new_hosts.applied_to_all(destinations(&inventory, &args.hosts)?);
     if wanted.is_empty() || wanted.iter().any(|host| host.node_port.is_some()) {
@@ -274,7 +312,11 @@ pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Resul
             app: app.clone(),
             hosts: named.iter().map(|host| new.address(host)).gather(),
             listen: args.listen,
-            password: password.as_ref().map(NewPassword::hash),
+            protocol: args.memcached.then_some(Protocol::Memcache),
+            emulate: args.sentinel.clone(),
+            password,
+            needs_tls: (args.tls || args.password).then_some(args.tls),
+            certificate: certificate.clone(),
         };
         let hosts = new.edit(&inventory);
         let slaves = edit::register_app_slaves(&hosts.inventory, &request, &mut Uuid::new_v4)?;
@@ -284,10 +326,7 @@ pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Resul
     let (edited, request) = add_slaves(&new)?;
     let add_pairs = |edited: EditOutcome, observed: &ObservedState, request: &RegisterApp| {
         let pairs = edit::register_app_pairs(&edited.inventory, observed, request)?;
-        let is_chosen = args.tls || args.password;
-        let tls =
-            is_chosen.then(|| edit::set_app_tls(&pairs.inventory, &request.app, args.tls)).transpose()?;
-        Ok::<_, CommandError>(tls.into_iter().fold(edited.and(pairs), EditOutcome::and))
+        Ok::<_, CommandError>(edited.and(pairs))
     };
     add_pairs(edited, &ObservedState::default(), &request)?;
     new.meet(session, REGISTER).await?;
@@ -304,23 +343,26 @@ pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Resul
     slaves.retain(|node| changes_tls || edited.inventory.host_of(node).is_some_and(is_named));
     let inactive = InactiveSlaves::Start(Box::new(deploy::own_program()?));
     let undo = removal_commands(&edited, &app);
-    let rollout = Rollout { verb: REGISTER, app, slaves, inactive, allow_silent: false, password, undo };
-    rollout.run(session, edited, &observed).await
+    let (allow_silent, quota, login) = (args.allow_silent, args.quota, Some(login));
+    let rollout = Rollout { verb: REGISTER, app, slaves, inactive, allow_silent, quota, login, undo };
+    rollout.run(session, edited, observed).await
 }
 
 pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<(), CommandError> {
-    let app = args.named.existing(session, MODIFY).await?;
-    if let Some(NewQuota(quota)) = args.quota {
-        return apply_quota(session, &app, quota, args.allow_silent).await;
-    }
-    let (inventory, password) = (session.inventory()?, NewPassword::generate_if(args.password)?);
-    let slaves = slaves_of(&inventory, &app);
+    let login = if args.password { Some(Login::generated()?) } else { args.given.read()?.map(Login::given) };
+    let (app, inventory) = (args.named.existing(session, MODIFY).await?, session.inventory()?);
+    let is_only_quota = args.quota.is_some() && login.is_none() && args.reset.is_none();
     let old = match args.reset {
         Some(Field::OldPassword) => OldPassword::Drop,
         None if args.keep_old_password => OldPassword::Keep,
         None => OldPassword::Unchanged,
     };
-    let edited = edit::modify_app(&inventory, &app, password.as_ref().map(NewPassword::hash), old)?;
+    let mut edited = edit::modify_app(&inventory, &app, login.as_ref().map(|it| it.password.hash()), old)?;
+    let mut slaves = slaves_of(&inventory, &app);
+    if is_only_quota {
+        edited.lines.clear();
+        slaves.clear();
+    }
     let (mut edited, observed) = observe(session, MODIFY, &app, edited).await?;
     if old == OldPassword::Drop && edited.is_changed {
         for (node, figures) in
@@ -336,38 +378,9 @@ pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<()
         }
     }
     let (inactive, allow_silent) = (InactiveSlaves::Leave, args.allow_silent);
-    let rollout = Rollout { verb: MODIFY, app, slaves, inactive, allow_silent, password, undo: None };
-    rollout.run(session, edited, &observed).await
-}
-
-/// Saves the quota together with the plan of `apply config`, so that it is in force when the command ends.
-async fn apply_quota(
-    session: &mut Session,
-    app: &App,
-    quota: Option<Quota>,
-    allow_silent: bool,
-) -> Result<(), CommandError> {
-    let edited = edit::set_app_quota(&session.inventory()?, app, quota);
-    let (edited, observed) = observe(session, MODIFY, app, edited).await?;
-    let request = ApplyRequest {
-        operation: operation::begin(session),
-        clusters: vec![app.cluster.clone()],
-        authorities: deploy::authorities_of(session, &edited.inventory, [&app.cluster].into_iter())?,
-        allow_silent,
-        allow_no_quorum: false,
-    };
-    let mut plan = planning::apply(&edited.inventory, &observed, &request, &new_lock())
-        .map_err(operation::refused(MODIFY))?;
-    plan.base = edited.before.generation;
-    // A node has one file, so the quota cannot be written without the rest of its configuration.
-    let mut pending = edited.before.undeployed();
-    pending.retain(|node| plan.nodes().contains(node));
-    if !pending.is_empty() {
-        let nodes = join(pending, ", ");
-        plan.impact.push(format!("this also applies the other pending changes of {nodes}; diff shows them"));
-    }
-    let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
-    operation::carry_out(session, plan, record).await
+    let quota = args.quota;
+    let rollout = Rollout { verb: MODIFY, app, slaves, inactive, allow_silent, quota, login, undo: None };
+    rollout.run(session, edited, observed).await
 }
 
 /// Warns if `app` is new, and the same name is in use with the other layout.
@@ -404,56 +417,4 @@ async fn observe(
     let hosts = operation::cluster_hosts(verb, &edited.inventory, &app.cluster)?;
     let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
     operation::observe_planned(session, verb, edited, scope).await
-}
-
-/// Brings an edit of an application to its slaves. [`SlavesRequest`] explains the fields that both have.
-struct Rollout {
-    verb: &'static str,
-    app: App,
-    slaves: Vec<NodeName>,
-    inactive: InactiveSlaves,
-    allow_silent: bool,
-    /// The generated password, which the edit may not have used.
-    password: Option<NewPassword>,
-    undo: Option<String>,
-}
-
-impl Rollout {
-    async fn run(
-        self,
-        session: &mut Session,
-        edited: EditOutcome,
-        observed: &ObservedState,
-    ) -> Result<(), CommandError> {
-        let Rollout { verb, app, slaves, inactive, allow_silent, password, undo } = self;
-        let request = SlavesRequest {
-            operation: operation::begin(session),
-            cluster: app.cluster.clone(),
-            slaves,
-            base: edited.before.generation,
-            inactive,
-            authorities: deploy::authorities_of(session, &edited.inventory, [&app.cluster].into_iter())?,
-            allow_silent,
-        };
-        let (mut plan, deployed) = planning::update_slaves(&edited.inventory, observed, &request)
-            .map_err(operation::refused(verb))?;
-        plan.impact.extend(edited.lines.iter().cloned());
-        plan.undo = undo.unwrap_or(plan.undo);
-        let record = InventoryChanges { first: Some(edited), deployed, ..InventoryChanges::default() };
-        let result = operation::carry_out(session, plan, record).await;
-        let Ok(inventory) = session.inventory() else { return result };
-        let is_saved = |new: &NewPassword| {
-            app.pairs(&inventory).iter().any(|(_, pair)| pair.password_sha256 == Some(new.hash()))
-        };
-        let password = password.filter(is_saved);
-        if session.settings.dry_run || (result.is_err() && password.is_none()) {
-            return result;
-        }
-        let mut connections = Connections::new(&inventory, observed, &app, &request.slaves, password);
-        if result.is_ok() {
-            connections.test(session, request.inactive != InactiveSlaves::Leave).await;
-        }
-        connections.print(session);
-        result.and_then(|()| connections.require_success(verb))
-    }
 }

@@ -1,6 +1,10 @@
 //! `unregister app` closes an application's pairs on all its hosts. Its keys stay.
 
+use std::collections::BTreeMap;
+
+use dkc_base::ids::SlaveId;
 use dkc_base::text::join;
+use dkc_cluster::config::{Emulation, Pair, Protocol};
 use dkc_inventory::edit::{self, App};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning;
@@ -46,19 +50,36 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     operation::carry_out(session, plan, record).await
 }
 
-/// Returns the command that serves the same keys again, with the same address and protection.
+/// Returns the commands that serve the same keys again, with the same addresses and protection.
 fn undo_line(inventory: &Inventory, app: &App) -> String {
-    let (hosts, pairs) = (inventory.hosts_of(slaves_of(inventory, app)), app.pairs(inventory));
+    let mut by_address: BTreeMap<&str, Vec<(SlaveId, &Pair)>> = BTreeMap::new();
+    for (id, pair) in app.pairs(inventory) {
+        by_address.entry(&pair.listen).or_default().push((id, pair));
+    }
+    join(by_address.values().map(|pairs| register_line(inventory, app, pairs)), "; ")
+}
+
+/// Returns the command that registers these pairs, which have the same address.
+fn register_line(inventory: &Inventory, app: &App, pairs: &[(SlaveId, &Pair)]) -> String {
+    let hosts = inventory.hosts_of(pairs.iter().map(|(id, _)| app.slave(*id)));
     let name = word(name_of(&app.namespace));
     let mut line = format!("register app {name} -n {} --on {}", app.cluster, join(hosts, " "));
     line += if app.namespace.tag().is_some() { " --one-slot" } else { " --spread" };
     let Some(&(id, first)) = pairs.first() else { return line };
-    if pairs.iter().all(|(_, pair)| pair.listen == first.listen) {
-        line += &format!(" --listen {}", word(&first.listen));
+    if first.protocol == Protocol::Memcache {
+        line += " --memcached";
     }
+    if let Some(Emulation::Sentinel(name)) = &first.emulate {
+        line += &format!(" --sentinel {}", word(name));
+    }
+    if let Some(files) = &first.certificate {
+        line += &format!(" --cert-file {}", word(&files.cert_file));
+        line.extend(files.key_file.iter().map(|path| format!(" --key-file {}", word(path))));
+    }
+    line += &format!(" --listen {}", word(&first.listen));
     match first.password_sha256 {
-        None => line,
-        Some(_) if inventory.allows_no_tls(id, first) => line + " --password",
+        None => line + " --no-password",
+        Some(_) if inventory.allows_no_tls(id, first) && first.certificate.is_none() => line + " --password",
         Some(_) => line + " --tls",
     }
 }

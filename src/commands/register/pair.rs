@@ -356,19 +356,20 @@ fn spread_note(namespace: &Namespace) -> String {
     )
 }
 
-/// A newly generated password. It is printed once and never written to a file, journal or log.
+/// The text of a password. It is never written to a file, journal or log.
 pub(crate) struct NewPassword(pub String);
 
 impl NewPassword {
     pub(crate) fn generate_if(is_wanted: bool) -> Result<Option<NewPassword>, CommandError> {
-        if !is_wanted {
-            return Ok(None);
-        }
+        is_wanted.then(NewPassword::generate).transpose()
+    }
+
+    pub(crate) fn generate() -> Result<NewPassword, CommandError> {
         loop {
             let password = password_text(&dkc_net::tls::new_secret().map_err(CommandError::bug)?);
             // Command-line tools would take a leading dash for an option.
             if !password.starts_with('-') {
-                return Ok(Some(NewPassword(password)));
+                return Ok(NewPassword(password));
             }
         }
     }

@@ -70,10 +70,10 @@ fn destinations(inventory: &Inventory, pairs: &[(HostAddress, &Pair)], is_plain:
         let is_local = inventory.host(host).is_some_and(|entry| entry.local);
         if is_local { "this machine".to_owned() } else { inventory.name_of(host).to_string() }
     };
-    let first = if is_plain {
-        format!("redis://{}", pairs[0].1.listen)
-    } else {
-        destination(&pairs[0].0, pairs[0].1)
+    let first = match pairs[0].1.protocol {
+        Protocol::Redis if is_plain => format!("redis://{}", pairs[0].1.listen),
+        Protocol::Memcache if is_plain => pairs[0].1.listen.clone(),
+        _ => destination(&pairs[0].0, pairs[0].1),
     };
     match (is_host_only(pairs[0].1), pairs.len() > NAMED_MAX) {
         (true, true) => format!("{first} on {}", numbers::count(pairs.len(), "host")),

@@ -1,4 +1,4 @@
-//! Tests a Redis pair from its own host, as an application would use it. The shell runs the slave's program
+//! Tests a pair from its own host, as an application would use it. The shell runs the slave's program
 //! there as `dkcd test-connection`, because a pair on loopback cannot be reached from elsewhere.
 //!
 //! *Invariant:* the password travels on standard input, so it is in no process list and no log.
@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dkc_base::ids::{ClusterName, NodeAddress};
 use dkc_inventory::scrape_config::authority_file;
-use dkc_net::redis_client::{self, ClientTls};
+use dkc_net::redis_client::{self, ClientTls, Stream};
 use dkc_resp::reply::{line, spoken};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,7 @@ use super::{Host, Input, STEP_LIMIT, Script};
 
 /// The daemon's argument that runs a test.
 pub(crate) const WORD: &str = "test-connection";
+const KEY: &str = "dkc-connection-test";
 const SCRIPT: &str = r#"exec "$1/dkcd" "$2""#;
 /// It exceeds the default `request_deadline_ms`, so that the slave's own error arrives first.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -36,6 +37,8 @@ pub(crate) struct ConnectionTest {
     /// The authority to trust, if the pair uses TLS.
     pub ca_file: Option<String>,
     pub password: Option<String>,
+    #[serde(default)]
+    pub is_memcached: bool,
 }
 
 /// How far a test has come.
@@ -71,16 +74,43 @@ impl ConnectionTest {
         };
         let tls = self.ca_file.as_ref().map(trust).transpose()?;
         let mut stream = redis_client::connect(&self.address, tls).await?;
+        if self.is_memcached {
+            return self.read_as_memcached(&mut stream).await;
+        }
         if let Some(password) = &self.password
             && let Some(refusal) = redis_client::log_in(&mut stream, None, password.as_bytes()).await?
         {
             return Err(format!("the pair refuses the password ({refusal})"));
         }
-        redis_client::send(&mut stream, dkc_resp::command(&[b"EXISTS", b"dkc-connection-test"])).await?;
-        let first_line = |input: &mut BytesMut| Ok(line(input, 0).map(|(reply, _)| spoken(reply)));
-        let reply = redis_client::next_reply(&mut stream, &mut BytesMut::new(), &first_line).await?;
+        let reply = ask(&mut stream, &dkc_resp::command(&[b"EXISTS", KEY.as_bytes()])).await?;
         Ok(judge(&reply, self.ca_file.is_some() && self.password.is_none()))
     }
+
+    async fn read_as_memcached(&self, stream: &mut Box<dyn Stream>) -> Result<TestResult, String> {
+        if let Some(password) = &self.password {
+            // A pair without a password would store the login as a key, so it must refuse a read first.
+            let login = format!("default {password}");
+            if !ask(stream, format!("mg {KEY}\r\n").as_bytes()).await?.starts_with("CLIENT_ERROR") {
+                return Err("the pair asks for no password".into());
+            }
+            let reply =
+                ask(stream, format!("set login 0 0 {}\r\n{login}\r\n", login.len()).as_bytes()).await?;
+            if reply != "STORED" {
+                return Err(format!("the pair refuses the password ({reply})"));
+            }
+        }
+        match ask(stream, format!("mg {KEY}\r\n").as_bytes()).await?.as_str() {
+            "EN" | "HD" => Ok(TestResult::Passed),
+            reply => Err(format!("a read was answered with {reply}")),
+        }
+    }
+}
+
+/// Sends a request, and returns the first line of its reply.
+async fn ask(stream: &mut Box<dyn Stream>, request: &[u8]) -> Result<String, String> {
+    redis_client::send(stream, request).await?;
+    let first_line = |input: &mut BytesMut| Ok(line(input, 0).map(|(reply, _)| spoken(reply)));
+    redis_client::next_reply(stream, &mut BytesMut::new(), &first_line).await
 }
 
 /// Judges the reply to the read.

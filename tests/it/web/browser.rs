@@ -363,7 +363,8 @@ fn an_operator_watches_and_changes_a_playground() {
 fn an_operator_registers_an_application_enables_backups_and_restores_a_key() {
     let it = Playground::start();
     it.submit("Register an application", &[("Application", "shop"), ("Hosts", "127.0.0.1")]).click("Apply");
-    it.ends("done").shows("redis://127.0.0.1:");
+    it.ends("done").shows("Save password.txt");
+    assert!(!it.page.text().contains("redis://"), "the URL has the password");
     it.dkc("data shop set cart full");
     let place = format!("{}/kept", it.directory);
     it.submit_with_choices("Enable backups", &[("Place", &place)], &[]).click("Apply");

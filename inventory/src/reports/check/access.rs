@@ -4,6 +4,7 @@ use dkc_base::ids::{HostAddress, Namespace};
 use dkc_cluster::config::Pair;
 
 use super::{Finding, Grade, finding};
+use crate::edit::App;
 use crate::facts::observed::HostFacts;
 use crate::wanted::model::{Inventory, NodeName};
 
@@ -17,11 +18,16 @@ pub(super) fn open_pairs(inventory: &Inventory, host: &HostAddress, facts: &Host
         };
         for pair @ Pair { listen, namespace, .. } in config.pairs().iter().filter(|pair| pair.is_open()) {
             let message = format!("every user of the host can use {namespace} at {listen}");
-            let option = if pair.is_on_socket() { "--socket-group GROUP" } else { "--password" };
+            let app = App { cluster: node.cluster().clone(), namespace: namespace.clone() };
             findings.push(if namespace.as_str().trim_matches(['{', '}']) == Namespace::default().as_str() {
                 finding(host, Grade::Ok, "access", message)
             } else {
-                let advice = format!("modify pair --id {id} --listen {listen} {option}");
+                let modify_pair = format!("modify pair --id {id} --listen {listen}");
+                let advice = match app.pairs(inventory).iter().any(|(_, own)| own.listen == *listen) {
+                    true => app.modify_command() + " --password",
+                    false if pair.is_on_socket() => modify_pair + " --socket-group GROUP",
+                    false => modify_pair + " --password",
+                };
                 finding(host, Grade::Warn, "access", message).advise(advice)
             });
         }

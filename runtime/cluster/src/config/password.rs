@@ -1,4 +1,4 @@
-//! Handles the passwords of pairs. A password is generated randomly, shown once, and stored only as a digest.
+//! Handles the passwords of pairs. A password is stored only as a digest.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 
 use crate::token::{Secret, SecretHash};
 
-/// The SHA-256 of a password, written as hex in files. A password has 256 random bits and cannot be guessed,
-/// so it needs neither a salt nor a slow hash.
+/// The SHA-256 of a password, written as hex in files. A generated password has 256 random bits, so it needs
+/// neither a salt nor a slow hash. The shell refuses a short one from the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PasswordHash(SecretHash);

@@ -47,7 +47,7 @@ pub struct UsagePage {
     pub last_slot: SlotId,
 }
 
-/// The figures of some keys. Sizes count names and values, as a quota does.
+/// The figures of some keys. Sizes count names and values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sum {
     /// The number of keys.

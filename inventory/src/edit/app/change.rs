@@ -1,0 +1,109 @@
+//! Changes an application's password or quota, and removes an application.
+
+use dkc_base::ids::{ClusterName, SlaveId};
+use dkc_base::units::format_size;
+use dkc_cluster::config::{Pair, PasswordHash};
+use dkc_kv::quota::{self, Quota};
+
+use super::App;
+use super::register::set_tls;
+use crate::edit::pair::{ModifyPair, OldPassword, modify_pair};
+use crate::edit::{Change, EditError, EditOutcome};
+use crate::wanted::model::Inventory;
+
+/// Removes all pairs of the application's namespace. Also returns the slaves that have no others. These keep
+/// their pairs until a plan has removed them.
+pub fn unregister_app(inventory: &Inventory, app: &App) -> (EditOutcome, Vec<SlaveId>) {
+    let (mut after, mut emptied) = (inventory.clone(), Vec::new());
+    let is_own = |pair: &Pair| pair.namespace == app.namespace;
+    let slaves = after.slaves.iter_mut().filter(|(_, slave)| slave.cluster == app.cluster);
+    for (id, slave) in slaves.filter(|(_, slave)| !slave.pairs.is_empty()) {
+        if slave.pairs.iter().all(is_own) {
+            emptied.push(*id);
+        } else {
+            slave.pairs.retain(|pair| !is_own(pair));
+        }
+    }
+    (EditOutcome::from(inventory, after, Vec::new()), emptied)
+}
+
+/// Parses `SIZE` or `SIZE:POLICY`. Without a policy, writes are refused at the limit, so that no key is lost.
+pub fn parse_app_quota(text: &str) -> Result<Quota, String> {
+    let policy = if text.contains(':') { "" } else { ":refuse" };
+    let usage = || format!("a quota is SIZE or SIZE:POLICY, as in 2GiB:lru, not {text}");
+    if text.contains([',', ';', '=']) || text.matches(':').count() > 1 {
+        return Err(usage());
+    }
+    quota::parse(&format!("app:{text}{policy}"))?.into_values().next().ok_or_else(usage)
+}
+
+/// Sets or removes the quota of the application's namespace, and keeps all other quotas. The cluster's
+/// standby or primary, `partner`, gets the same one, because either may serve the application.
+pub fn set_app_quota(
+    inventory: &Inventory,
+    app: &App,
+    partner: Option<&ClusterName>,
+    quota: Option<Quota>,
+) -> EditOutcome {
+    let mut after = inventory.clone();
+    for cluster in partner.into_iter().chain([&app.cluster]) {
+        after.change_quotas(cluster, |quotas| {
+            quotas.remove(&inventory.serving_namespace(cluster, &app.namespace));
+            quotas.extend(quota.map(|quota| (app.namespace.clone(), quota)));
+        });
+    }
+    EditOutcome::from(inventory, after, Vec::new())
+}
+
+/// Gives a standby the quotas of the primary that it is about to replace. There is a line for each change.
+pub fn copy_quotas(inventory: &Inventory, from: &ClusterName, to: &ClusterName) -> EditOutcome {
+    let wanted = inventory.follow_quotas(to, &inventory.quotas_of(from));
+    let (mut after, own) = (inventory.clone(), inventory.quotas_of(to));
+    let changed = wanted.iter().filter(|(name, quota)| own.get(name) != Some(quota)).map(|(name, quota)| {
+        format!("{name} has a quota of {} ({}) in {from}", format_size(quota.bytes_max), quota.policy)
+    });
+    let lifted = own.keys().filter(|name| !wanted.contains_key(name));
+    let lines = changed.chain(lifted.map(|name| format!("{name} has no quota in {from}"))).collect();
+    after.change_quotas(to, |quotas| *quotas = wanted);
+    EditOutcome::from(inventory, after, lines)
+}
+
+/// Changes the passwords of the application's pairs, and of the namespace's other pairs that have one of
+/// these passwords, in one generation. A first password needs no TLS.
+pub fn modify_app(
+    inventory: &Inventory,
+    app: &App,
+    password: Option<PasswordHash>,
+    old: OldPassword,
+) -> Result<EditOutcome, EditError> {
+    let (own, mut after) = (app.pairs(inventory), inventory.clone());
+    let shares_password = |pair: &Pair| {
+        own.iter().any(|(_, it)| it.password_sha256.is_some_and(|_| it.passwords().eq(pair.passwords())))
+    };
+    let mut lines = Vec::new();
+    for entry @ (id, pair) in app.all_pairs(inventory) {
+        if !own.contains(&entry) && !shares_password(pair) {
+            let access = if pair.password_sha256.is_some() { "its own password" } else { "no password" };
+            lines.push(format!("{} of slave {id} also serves {}, with {access}", pair.listen, app.namespace));
+            continue;
+        }
+        // The edit of a sibling, or an earlier run with the same file, has already changed this pair.
+        if !after.slaves[&id].pairs.contains(pair) || (password.is_some() && pair.password_sha256 == password)
+        {
+            continue;
+        }
+        let request = ModifyPair {
+            id,
+            listen: Some(pair.listen.clone()),
+            password: password.map_or(Change::Keep, Change::Set),
+            old_password: old,
+            ..ModifyPair::default()
+        };
+        after = modify_pair(&after, &request)?.inventory;
+    }
+    let was_open = own.iter().all(|(_, pair)| pair.password_sha256.is_none());
+    if was_open && app.pairs(&after).iter().all(|(_, pair)| pair.app_on_loopback().is_some()) {
+        set_tls(&mut after, app, false)?;
+    }
+    Ok(EditOutcome::from(inventory, after, lines))
+}

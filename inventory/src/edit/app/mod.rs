@@ -1,0 +1,77 @@
+//! Edits all pairs of an application together.
+//!
+//! *Invariant:* the inventory has no entry for an application. An application is a namespace with its pairs,
+//! so `fetch` and the previous release handle it like any other pairs.
+
+mod change;
+mod register;
+#[cfg(test)]
+mod tests;
+
+pub use change::{copy_quotas, modify_app, parse_app_quota, set_app_quota, unregister_app};
+use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_cluster::config::{Pair, Protocol};
+pub(crate) use register::check_own_keys;
+pub use register::{AppPassword, RegisterApp, register_app_pairs, register_app_slaves};
+
+use crate::wanted::model::{Inventory, NodeName};
+
+/// Identifies an application.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct App {
+    /// The cluster that stores the application's keys.
+    pub cluster: ClusterName,
+    /// The namespace of the application's keys.
+    pub namespace: Namespace,
+}
+
+impl App {
+    /// Returns every pair of the namespace, each with its slave.
+    pub fn all_pairs<'i>(&self, inventory: &'i Inventory) -> Vec<(SlaveId, &'i Pair)> {
+        let slaves = inventory.slaves.iter().filter(|(_, slave)| slave.cluster == self.cluster);
+        let all = slaves.flat_map(|(id, slave)| slave.pairs.iter().map(move |pair| (*id, pair)));
+        all.filter(|(_, pair)| pair.namespace == self.namespace).collect()
+    }
+
+    /// Returns the pairs that the application's URLs name: those on TCP ports, of Redis rather than
+    /// memcached, and with a password rather than without. The memcached pairs that `launch` opens for
+    /// `default` are no application.
+    pub fn pairs<'i>(&self, inventory: &'i Inventory) -> Vec<(SlaveId, &'i Pair)> {
+        let rank = |pair: &Pair| (pair.protocol == Protocol::Redis, pair.password_sha256.is_some());
+        let mut pairs = self.all_pairs(inventory);
+        pairs.retain(|(_, pair)| {
+            !pair.is_on_socket()
+                && (pair.protocol == Protocol::Redis || self.namespace != Namespace::default())
+        });
+        let best = pairs.iter().map(|(_, pair)| rank(pair)).max();
+        pairs.retain(|(_, pair)| Some(rank(pair)) == best);
+        pairs
+    }
+
+    /// Returns the protocol of the application's pairs, or `None` if it has none.
+    pub fn protocol(&self, inventory: &Inventory) -> Option<Protocol> {
+        self.pairs(inventory).first().map(|(_, pair)| pair.protocol)
+    }
+
+    /// Returns the node name of one of the application's slaves.
+    pub fn slave(&self, id: SlaveId) -> NodeName {
+        NodeName::Slave(self.cluster.clone(), id)
+    }
+
+    /// Returns the `modify app` command for exactly this application, to which advice adds options.
+    pub fn modify_command(&self) -> String {
+        let App { cluster, namespace } = self;
+        match namespace.tag() {
+            Some(_) => format!("modify app '{namespace}' -n {cluster}"),
+            None => format!("modify app {namespace} -n {cluster} --spread"),
+        }
+    }
+
+    fn is_on(&self, inventory: &Inventory, id: SlaveId, host: &HostAddress) -> bool {
+        inventory.host_of(&self.slave(id)).as_ref() == Some(host)
+    }
+
+    fn slave_on(&self, inventory: &Inventory, host: &HostAddress) -> Option<SlaveId> {
+        inventory.proxies_of(&self.cluster).into_iter().find(|id| self.is_on(inventory, *id, host))
+    }
+}
