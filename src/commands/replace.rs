@@ -1,6 +1,8 @@
-//! `replace` swaps a member for a new server. The old member may be running, stopped or lost.
+//! `replace` swaps a member for a new server, or moves the applications of a host. The old one may be lost.
 
-use dkc_base::ids::{MemberNo, NodeAddress};
+use std::collections::BTreeSet;
+
+use dkc_base::ids::{HostAddress, MemberNo, NodeAddress};
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
 use super::launch::hosts::NewHostArgs;
@@ -9,14 +11,16 @@ use crate::execution::new_hosts::Destination;
 use crate::execution::session::Session;
 use crate::words::arguments::OptionalCluster;
 use crate::words::syntax::{Context, Outline, Shape, Syntax, slots};
+use crate::words::target::Entity;
 
-/// Replace a server with a new one
+/// Replace a server, or the host of applications, with a new one
 ///
 /// The new server joins and the old one leaves in one merge while the cluster keeps serving. The old server
-/// may be running, stopped, or lost with its host.
+/// may be running, stopped, or lost with its host. Applications keep their ports and passwords, and the
+/// slaves of their old host are revoked.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  replace -n c0 --no 2 --address 10.77.0.14:8020\n  replace -n c0 --no 2 --address 10.77.0.14 --dry-run"
+    after_help = "EXAMPLES\n  replace -n c0 --no 2 --address 10.77.0.14:8020\n  replace -n c0 --no 2 --address 10.77.0.14 --dry-run\n  replace -n c0 --apps-of 10.77.0.21 --address 10.77.0.23"
 )]
 #[command(add = syntax())]
 pub struct Args {
@@ -24,12 +28,17 @@ pub struct Args {
     pub of: OptionalCluster,
     /// Member to replace
     #[arg(short = 'N', long = "no", value_name = "NO", add = crate::words::complete::members())]
-    pub no: MemberNo,
-    /// New server (default port: 8020). Its host may be USER@HOST, an alias or an ssh:// URL
+    #[arg(required = true, conflicts_with = "apps_of")]
+    pub no: Option<MemberNo>,
+    /// New server (default port: 8020) or host. The host may be USER@HOST, an alias or an ssh:// URL
     #[arg(short = 'a', long, value_name = "HOST:PORT", add = crate::words::complete::hosts())]
     pub address: Destination,
     #[command(flatten)]
     pub how: MemberChangeArgs,
+    /// Move the pairs of this host's slaves, instead of replacing a member
+    #[arg(long, value_name = "HOST", add = crate::words::complete::hosts())]
+    #[arg(conflicts_with_all = ["stage", "allow_no_tolerance"])]
+    pub apps_of: Option<HostAddress>,
     #[command(flatten)]
     pub new_hosts: NewHostArgs,
 }
@@ -39,7 +48,7 @@ fn syntax() -> Syntax {
         .verbs("swap")
         .main("address", Shape::Any)
         .implied_options("wait graceful")
-        .prepare(without_second_port)
+        .prepare(prepare)
         .search("dead broken")
         .idiom("move|migrate #server NUMBER to HOST", "server NUMBER HOST")
 }
@@ -47,22 +56,52 @@ fn syntax() -> Syntax {
 pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let options = args.new_hosts;
+    if let Some(from) = &args.apps_of {
+        return super::app::move_host::run(session, &cluster, (from, args.address), &options).await;
+    }
     let wanted = MemberChanges {
         joining: options.applied_to_all(vec![args.address]),
         network: options.network(),
-        ..MemberChanges::new(cluster, Vec::new(), vec![args.no], args.how.allow_no_tolerance)
+        ..MemberChanges::new(cluster, Vec::new(), Vec::from_iter(args.no), args.how.allow_no_tolerance)
     };
     change_members::run(session, "replace", wanted, &args.how).await
 }
 
+/// Reads `replace web1 web3` as a move of applications if `web1` has slaves and no server. There is a line
+/// for each cluster of these slaves.
+fn prepare(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
+    let (inventory, resolver) = (&context.inventory, context.resolver());
+    let first = outline.bare.first().filter(|_| !outline.has("no") && !outline.has("apps-of"));
+    let Some(Entity::Host(host)) = first.and_then(|word| resolver.host(word)) else {
+        return Ok(vec![without_second_port(outline)]);
+    };
+    let nodes = inventory.nodes_on(&host);
+    let proxies = nodes.iter().filter(|node| inventory.as_backup_node(node).is_none());
+    let clusters = BTreeSet::from_iter(proxies.map(|node| node.cluster()));
+    if clusters.is_empty() || nodes.iter().any(|node| node.is_server()) {
+        return Ok(vec![outline]);
+    }
+    let word = outline.bare.remove(0);
+    outline.set("apps-of", word);
+    if outline.has("name") || outline.bare.iter().any(|word| resolver.is_cluster(word)) {
+        return Ok(vec![outline]);
+    }
+    let in_cluster = |cluster| {
+        let mut line = outline.clone();
+        line.set("name", cluster);
+        line
+    };
+    Ok(clusters.into_iter().map(in_cluster).collect())
+}
+
 /// Drops the second address in `replace --address 192.168.1.109:24222 192.168.1.109:24223`. The PAXOS shell
 /// used it for UDP.
-fn without_second_port(mut outline: Outline, _: &Context) -> Result<Vec<Outline>, CommandError> {
+fn without_second_port(mut outline: Outline) -> Outline {
     let host =
         |word: &String| word.parse::<NodeAddress>().ok().filter(|_| word.contains(':')).map(|item| item.host);
     let given = slots::option(outline.command(), "address").and_then(|arg| outline.value(arg)).and_then(host);
     if given.is_some() && outline.has("no") {
         outline.bare.retain(|word| host(word) != given);
     }
-    Ok(vec![outline])
+    outline
 }

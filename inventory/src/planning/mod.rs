@@ -109,7 +109,7 @@ pub(crate) use authority::CERTIFICATE_RENEW_DAYS;
 pub use backup::{BackupRequest, backup};
 pub use change_members::{Lock, MembersRequest, change_members};
 pub use check::{RepairRequest, mend};
-pub use converge::application::remove_application;
+pub use converge::application::{move_applications, remove_application};
 pub use converge::backup_node::{disable_backup_node, enable_backup_node};
 pub use converge::{ConvergeRequest, converge};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};

@@ -2,6 +2,7 @@
 //! edit the application's pairs, roll them out in one plan, and test and print the connections.
 
 mod connections;
+pub(crate) mod move_host;
 pub(crate) mod password;
 mod rollout;
 pub(crate) mod unregister;

@@ -407,8 +407,7 @@ impl Filler<'_> {
         let is_place = entity.is_place();
         let main = unfilled_main_options(&self.outline).into_iter().find(|(arg, _)| slots::takes_hosts(arg));
         // In `replace OLD NEW`, a host before the server would swap the two.
-        let lacks_server =
-            self.slots.server.is_some_and(|arg| arg.is_required_set() && !self.outline.has_option(arg));
+        let lacks_server = self.slots.server.is_some_and(|arg| self.outline.lacks_required(arg));
         if is_place && main.is_some() && lacks_server {
             return Err(mistake::no_server(&mention.word));
         }

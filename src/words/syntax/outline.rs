@@ -237,6 +237,12 @@ impl Outline {
         self.options.iter().any(|(arg, _)| arg.get_id() == wanted.get_id())
     }
 
+    /// Returns whether the line needs this option, and has neither it nor one that takes its place.
+    pub(crate) fn lacks_required(&self, wanted: &Arg) -> bool {
+        let mut choices = self.command().get_arg_conflicts_with(wanted).into_iter().chain([wanted]);
+        wanted.is_required_set() && !choices.any(|arg| self.has_option(arg))
+    }
+
     pub(crate) fn value(&self, wanted: &Arg) -> Option<&String> {
         self.options.iter().find(|(arg, _)| arg.get_id() == wanted.get_id())?.1.first()
     }
