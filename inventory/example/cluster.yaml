@@ -16,13 +16,15 @@ servers:
 parameters:
   memory_bytes: 4GiB
 
-quotas:
-  cache: {size: 2GiB, policy: lru}
+apps:
+  shop: {hosts: [10.0.0.20, 10.0.0.21], listen: 6380, quota: 2GiB, password: {env: SHOP_PASSWORD}}
+  wiki: {hosts: [10.0.0.20], listen: 11212, protocol: memcached, quota: "4GiB:lru"}
 
+# Pairs with other options. Each of these hosts gets one slave.
 slaves:
-  # One slave on each of these hosts.
   - hosts: [10.0.0.20, 10.0.0.21]
     pairs:
-      - {protocol: memcache, listen: 11211, namespace: cache}
-      - {protocol: redis, listen: 6379, namespace: jobs, one_slot: true}
-      - {protocol: redis, listen: "0.0.0.0:6380", namespace: sessions, password: true}
+      - {protocol: memcache, listen: 11211, namespace: cache, cache: {bytes: 64MiB, ttl_ms: 1s}}
+
+quotas:
+  cache: {size: 2GiB, policy: lru}

@@ -143,6 +143,8 @@ impl Tree<'_> {
     }
 
     /// Replaces each text at this path of keys with the texts that it stands for.
+    ///
+    /// The step `*` stands for any key.
     pub(crate) fn expand(&mut self, path: &[&str], expand: Expand<'_>) {
         self.root.expand(path, expand);
     }

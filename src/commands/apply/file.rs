@@ -15,10 +15,11 @@ use dkc_inventory::edit::{self, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::{self, ConvergeRequest, Evidence};
 use dkc_inventory::ring_facts::RingFacts;
-use dkc_inventory::spec::{self, BackupSpec, ClusterSpec, SPEC_MAX_BYTES};
+use dkc_inventory::spec::{self, BackupSpec, ClusterSpec, PasswordSpec, SPEC_MAX_BYTES};
 use uuid::Uuid;
 
 use super::hosts::{NamedLogins, resolve};
+use crate::commands::app::password;
 use crate::commands::backup_setup::{NodeChange, complete_spec};
 use crate::commands::register::NewPassword;
 use crate::commands::{change_members, deploy, launch, status};
@@ -48,6 +49,7 @@ struct PairPassword {
 pub(crate) async fn run(session: &mut Session, path: &Path, options: Options) -> Result<(), CommandError> {
     let mut logins = NamedLogins::default();
     let (mut spec, text) = read_spec(path, &mut logins)?;
+    let notes = read_passwords(&mut spec, path)?;
     let located = |spec: &ClusterSpec, inventory: &Inventory, error: EditError| {
         let place = spec::locate(&text, spec, inventory, &error);
         let place = place.map(|(line, column)| format!("see {}:{line}:{column}", path.display()));
@@ -80,6 +82,7 @@ pub(crate) async fn run(session: &mut Session, path: &Path, options: Options) ->
     edited.is_changed = edited.inventory != saved;
     edited.before = saved;
     edited.lines.splice(0..0, lines);
+    notes.iter().for_each(|note| session.ui.say(note));
     edited.lines.extend(is_deferred.then(|| "a second plan then adds the backup node".to_owned()));
     let result = if edited.inventory.is_bootstrapped(&spec.cluster) {
         converge(session, &spec, &adopted, edited, matched.retired, options).await
@@ -129,6 +132,23 @@ fn read_spec(path: &Path, logins: &mut NamedLogins) -> Result<(ClusterSpec, Stri
     }
     let text = saved_text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
     Ok((spec::parse(&text, &name, &mut |word| logins.plain_names(word))?, text))
+}
+
+/// Reads the passwords to which the description refers. Returns a note for each variable that is not set.
+fn read_passwords(spec: &mut ClusterSpec, path: &Path) -> Result<Vec<String>, CommandError> {
+    let mut notes = Vec::new();
+    for (name, app) in &mut spec.apps {
+        let found = match &app.password {
+            Some(PasswordSpec::File(file)) => Some(password::from_file(&path.with_file_name("").join(file))?),
+            Some(PasswordSpec::Variable(variable)) => password::from_variable(variable)?.or_else(|| {
+                notes.push(format!("note: {variable} is not set, so {name} keeps its password"));
+                None
+            }),
+            _ => None,
+        };
+        app.digest = found.as_ref().map(NewPassword::hash);
+    }
+    Ok(notes)
 }
 
 /// The starting point of the comparison with a description.

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress, Namespace};
 use dkc_base::ordering::Gather;
 use dkc_base::units::Unit;
 use dkc_cluster::config::{Pair, Parameter, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use serde::Serialize;
 
+use super::describe_apps::{DescribedApp, applications};
 use super::{QUOTAS, backup_fields};
 use crate::edit::{EditError, known_cluster, remove_initial_limits};
 use crate::wanted::fitted;
 use crate::wanted::model::{Cluster, Host, Inventory, this_machine};
+use crate::wanted::plain_apps::PlainApps;
+use crate::wanted::record::Record;
 use crate::wording::document::Document;
 
 type Fields = Vec<(String, Document)>;
@@ -38,18 +41,24 @@ pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, E
         (!settings.is_empty()).then(|| (address.to_string(), Document::Map(settings)))
     });
     let servers = cluster.servers.iter().map(|server| server.address.to_string().into());
+    let apps = applications(&slaves);
+    let is_app = |namespace: &Namespace| apps.iter().any(|app| app.pair.namespace == *namespace);
     let slave = |(host, pairs): &(HostAddress, &[Pair])| {
-        let pairs = Document::List(pairs.iter().map(pair_document).collect());
-        Document::Map(vec![("host".into(), host.to_string().into()), ("pairs".into(), pairs)])
+        let pairs = Vec::from_iter(pairs.iter().filter(|pair| !is_app(&pair.namespace)).map(pair_document));
+        let fields =
+            |pairs| vec![("host".into(), host.to_string().into()), ("pairs".into(), Document::List(pairs))];
+        (!pairs.is_empty()).then(|| Document::Map(fields(pairs)))
     };
+    let app = |app: &DescribedApp<'_>| (app.name.to_owned(), Document::Map(app.fields(inventory, name)));
     let sections = [
         ("cluster", name.to_string().into()),
         ("replicas", cluster.replicas.into()),
         ("hosts", Document::Map(hosts.collect())),
         ("servers", Document::List(servers.collect())),
-        ("parameters", Document::Map(parameter_fields(inventory, cluster))),
-        (QUOTAS, Document::Map(quota_fields(inventory, cluster))),
-        ("slaves", Document::List(slaves.iter().map(slave).collect())),
+        ("parameters", Document::Map(parameter_fields(inventory, cluster, &apps))),
+        (QUOTAS, Document::Map(quota_fields(inventory, cluster, &is_app))),
+        ("apps", Document::Map(apps.iter().map(app).collect())),
+        ("slaves", Document::List(slaves.iter().filter_map(slave).collect())),
         ("backup", Document::Map(backup)),
     ];
     let is_empty =
@@ -86,7 +95,7 @@ fn pair_document(pair: &Pair) -> Document {
 }
 
 /// Returns the parameters that the cluster or its group sets, with units.
-fn parameter_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {
+fn parameter_fields(inventory: &Inventory, cluster: &Cluster, apps: &[DescribedApp<'_>]) -> Fields {
     let spelled = |(name, value): (String, Setting)| {
         let value = match (Parameter::named(&name), value) {
             (Some(row), number @ Setting::Number(_)) => row.spell(&number).parse().unwrap_or(number),
@@ -97,12 +106,15 @@ fn parameter_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {
     let parameters = fitted::chosen(&cluster.parameters);
     let mut chosen = inventory.overrides_of(&Cluster { parameters, ..cluster.clone() });
     remove_initial_limits(&mut chosen);
+    let mut plain = PlainApps::read(&chosen);
+    plain.0.retain(|name| apps.iter().all(|app| app.name != name));
+    plain.store(&mut chosen);
     chosen.into_iter().filter(|(name, _)| name != QUOTAS).map(spelled).collect()
 }
 
-fn quota_fields(inventory: &Inventory, cluster: &Cluster) -> Fields {
+fn quota_fields(inventory: &Inventory, cluster: &Cluster, is_app: &dyn Fn(&Namespace) -> bool) -> Fields {
     let all = inventory.parameters_of(cluster).and_then(|parameters| parameters.quotas()).unwrap_or_default();
-    let entries = all.into_iter().map(|(namespace, quota)| {
+    let entries = all.into_iter().filter(|(namespace, _)| !is_app(namespace)).map(|(namespace, quota)| {
         let size = ("size".to_owned(), Unit::Bytes.spell(quota.bytes_max).into());
         let policy = ("policy".to_owned(), quota.policy.to_string().into());
         (namespace.to_string(), Document::Map(vec![size, policy]))

@@ -3,23 +3,22 @@
 //! The edit adds and changes entries. Servers and slaves that the description no longer lists stay in the
 //! inventory until the plan has removed them from the cluster.
 
-use std::collections::BTreeSet;
-
-use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
+use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Pair, Parameters, PasswordHash, Setting};
-use dkc_cluster::meta::ENROLLED_ID_FIRST;
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
-use super::{BackupSpec, ClusterSpec, HostSpec, PairSpec};
+use super::slaves::match_slaves;
+use super::{AppSpec, BackupSpec, ClusterSpec, HostSpec};
 use crate::edit::{
     Change, EditError, EditOutcome, ModifyCluster, ModifyHost, RegisterCluster, UnregisterSlave, UuidSource,
-    add_members, apply_to_host, check_free, check_host, check_listen, is_same_listener, keep_open_socket,
-    kept_settings, modify_cluster, register_cluster, set_backup_node, unregister_slave, validate_pairs,
+    add_members, apply_to_host, check_host, kept_settings, modify_cluster, register_cluster, set_backup_node,
+    unregister_slave,
 };
 use crate::wanted::fitted;
-use crate::wanted::model::{Host, Inventory, Slave, THIS_MACHINE, this_machine};
-use crate::wanted::siblings::adopt_password;
+use crate::wanted::model::{Host, Inventory, THIS_MACHINE, this_machine};
+use crate::wanted::plain_apps::PlainApps;
+use crate::wanted::record::Record;
 
 /// Commands such as `upgrade` set these parameters, so they stay unless a description names them.
 const KEPT_PARAMETERS: [&str; 9] = [
@@ -134,6 +133,7 @@ pub fn match_spec(
     edited = edited.and(servers);
     let mut after = edited.inventory.clone();
     let mut retired = match_slaves(&mut after, spec, fresh, new_password)?;
+    edited.lines.extend(app_lines(inventory, &after, spec));
     if let BackupSpec::On { host, settings, .. } = &spec.backup {
         let backup = set_backup_node(&after, name, host, settings.clone(), fresh)?;
         after = backup.inventory;
@@ -163,8 +163,7 @@ pub fn match_spec(
 /// operator, so their runs would remove each other's slaves.
 fn check_local_slaves(inventory: &Inventory, spec: &ClusterSpec) -> Result<(), EditError> {
     let local_host = this_machine();
-    let is_listed = spec.slaves.iter().any(|slave| slave.hosts.contains(&local_host))
-        || spec.backup.host() == Some(&local_host);
+    let is_listed = spec.slave_hosts().any(|host| *host == local_host);
     let is_known = inventory.nodes_on(&local_host).iter().any(|node| *node.cluster() == spec.cluster);
     let is_remote =
         spec.servers.iter().any(|item| inventory.host(&item.host).is_some_and(|host| !host.local));
@@ -185,6 +184,13 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
     request.tablets = spec.tablets.filter(|_| !cluster.founded);
     let mut lines = Vec::new();
     let (mut set, now) = (spec.parameters.clone(), inventory.parameters_of(cluster).unwrap_or_default());
+    if set.contains_key(PlainApps::NAME) {
+        // The applications add their own names to that list.
+        let mut listed = PlainApps::read(&set);
+        let present = PlainApps::read(&cluster.parameters).0.into_iter();
+        listed.0.extend(present.filter(|name| spec.apps.contains_key(name)));
+        listed.store(&mut set);
+    }
     // The same quotas can be written in many ways.
     let quotas = Parameters::with_overrides(&set).and_then(|wanted| wanted.quotas());
     if quotas.is_ok_and(|quotas| Ok(inventory.follow_quotas(&spec.cluster, &quotas)) == now.quotas()) {
@@ -218,75 +224,13 @@ fn match_settings(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
     Ok(EditOutcome { lines, ..modify_cluster(inventory, &request)? })
 }
 
-/// Gives each described slave an entry with its pairs, and returns the entries that are left over.
-fn match_slaves(
-    inventory: &mut Inventory,
-    spec: &ClusterSpec,
-    fresh: UuidSource<'_>,
-    new_password: &mut dyn FnMut(SlaveId, &str) -> PasswordHash,
-) -> Result<Vec<SlaveId>, EditError> {
-    let mut wanted = Vec::new();
-    for slave in &spec.slaves {
-        let mut pairs: Vec<Pair> = slave.pairs.iter().map(PairSpec::pair).collect::<Result<_, _>>()?;
-        pairs.iter_mut().for_each(|pair| inventory.follow_pair(&spec.cluster, pair));
-        wanted.extend(slave.hosts.iter().map(|host| (host, &slave.pairs, pairs.clone(), None)));
-    }
-    let mut left: BTreeSet<SlaveId> = inventory.proxies_of(&spec.cluster).into_iter().gather();
-    left.retain(|id| *id < ENROLLED_ID_FIRST);
-    // A slave is identified by its host. Among several on one host, a shared listen address decides.
-    for needs_listener in [true, false] {
-        for (host, _, pairs, id) in wanted.iter_mut().filter(|(.., id)| id.is_none()) {
-            let is_selected = |slave: &Slave| {
-                slave.host.clone().unwrap_or_else(this_machine) == **host
-                    && (!needs_listener
-                        || pairs.iter().any(|pair| pair_with_same_listener(&slave.pairs, pair).is_some()))
-            };
-            *id = left.iter().copied().find(|id| is_selected(&inventory.slaves[id]));
-            left.retain(|other| Some(*other) != *id);
-        }
-    }
-    let mut matched = Vec::new();
-    for (host, specs, mut pairs, id) in wanted {
-        let id = id
-            .or_else(|| (0..).map(SlaveId).find(|id| !inventory.slaves.contains_key(id)))
-            .unwrap_or_default();
-        let before = inventory.slaves.get(&id).map_or(&[][..], |slave| &slave.pairs);
-        for pair in &mut pairs {
-            pair_with_same_listener(before, pair).inspect(|present| keep_open_socket(present, pair));
-        }
-        for (pair, _) in pairs.iter_mut().zip(specs).filter(|(_, spec)| spec.password) {
-            let present = pair_with_same_listener(before, pair);
-            pair.old_password_sha256 = present.and_then(|present| present.old_password_sha256);
-            if let Some(password) = present.and_then(|present| present.password_sha256) {
-                pair.password_sha256 = Some(password);
-                continue;
-            }
-            // Only a pair with a password has siblings. One of the two following steps replaces this one.
-            pair.password_sha256 = Some(PasswordHash::of(b""));
-            if adopt_password(inventory, &spec.cluster, id, pair).is_none() {
-                pair.password_sha256 = Some(new_password(id, &pair.listen));
-            }
-        }
-        let slave = inventory
-            .slaves
-            .entry(id)
-            .or_insert_with(|| Slave::new(spec.cluster.clone(), Some(host.clone()), NodeUuid(fresh())));
-        // The order of pairs has no meaning, so another order is no change.
-        if pairs.len() != slave.pairs.len() || !slave.pairs.iter().all(|pair| pairs.contains(pair)) {
-            slave.pairs = pairs;
-        }
-        matched.push(id);
-    }
-    for id in matched {
-        validate_pairs(&inventory.slaves[&id], id)?;
-        for pair in &inventory.slaves[&id].pairs {
-            check_listen(pair)?;
-            check_free(inventory, id, &pair.listen)?;
-        }
-    }
-    Ok(left.into_iter().collect())
-}
-
-fn pair_with_same_listener<'a>(among: &'a [Pair], pair: &Pair) -> Option<&'a Pair> {
-    among.iter().find(|other| is_same_listener(&other.listen, &pair.listen))
+/// Names the address of each new application, which the description may not show.
+fn app_lines(before: &Inventory, after: &Inventory, spec: &ClusterSpec) -> Vec<String> {
+    let line = |(name, app): (&String, &AppSpec)| {
+        let Pair { listen, namespace, .. } = app.open_pair(name).ok()?;
+        let namespace = after.serving_namespace(&spec.cluster, &namespace);
+        let is_new = before.pairs_of(&spec.cluster).all(|pair| pair.namespace != namespace);
+        is_new.then(|| format!("the application {name} connects to {listen}"))
+    };
+    spec.apps.iter().filter_map(line).collect()
 }

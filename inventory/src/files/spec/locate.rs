@@ -58,6 +58,7 @@ fn first_entries(spec: &ClusterSpec, count: usize) -> (ClusterSpec, Vec<Vec<Stri
         slave.pairs.truncate(pairs);
     }
     part.slaves.retain(|slave| !slave.pairs.is_empty());
+    part.apps.retain(|name, _| takes(&["apps", name]));
     if !takes(&["backup"]) {
         part.backup = Default::default();
     }

@@ -1,19 +1,23 @@
 //! Defines the description of a cluster that people write and `apply FILE` reads.
 //!
-//! A description lists the desired hosts, servers, parameters, quotas, slaves and pairs. It contains no
+//! A description lists the desired hosts, servers, parameters, quotas, applications and slaves. It has no
 //! ids, secrets or deployment state, so it can be kept in version control. [`match_spec`]
 //! brings it into the inventory, and [`crate::planning::converge()`] brings the cluster in line with it.
 //!
 //! *Invariant:* applying the description that [`describe()`] prints changes nothing.
 
+mod app;
 mod backup;
 mod describe;
+mod describe_apps;
 mod edit;
 mod locate;
 mod pair;
+mod slaves;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use app::{AppSpec, PasswordSpec};
 pub use backup::BackupSpec;
 pub(crate) use backup::backup_fields;
 pub use describe::describe;
@@ -24,11 +28,13 @@ use dkc_cluster::ring::SERVERS_MAX;
 pub use edit::{SpecEdit, match_spec, spec_hosts};
 pub use locate::locate;
 pub use pair::PairSpec;
+use pair::one_or_many;
 use serde::{Deserialize, Deserializer};
 
-use crate::edit::MisnamedQuota;
+use crate::edit::{MisnamedQuota, parse_app_quota};
 use crate::files::yaml::{Expand, Source, Tree, YamlError, parse_bool};
 use crate::wanted::model::Overrides;
+use crate::wanted::twins::spell_quotas;
 use crate::wording::error_ids;
 use crate::wording::problem::{Problem, ProblemKind};
 
@@ -60,7 +66,10 @@ pub struct ClusterSpec {
     pub parameters: Overrides,
     #[serde(default, deserialize_with = "or_empty")]
     quotas: BTreeMap<String, QuotaSpec>,
-    /// The slaves to deploy over SSH. Slaves that join with a token are not listed.
+    /// The applications by their names. Each of their hosts gets a slave.
+    #[serde(default, deserialize_with = "or_empty")]
+    pub apps: BTreeMap<String, AppSpec>,
+    /// The slaves with other pairs. Slaves that join with a token are not listed.
     #[serde(default, deserialize_with = "or_empty")]
     pub slaves: Vec<SlaveSpec>,
     /// The backup node.
@@ -130,7 +139,8 @@ impl ClusterSpec {
     pub fn rename_hosts(&mut self, addresses: &BTreeMap<HostAddress, HostAddress>) {
         let renamed = |host: &HostAddress| addresses.get(host).unwrap_or(host).clone();
         self.hosts = self.hosts.iter().map(|(host, settings)| (renamed(host), settings.clone())).gather();
-        let of_slaves = self.slaves.iter_mut().flat_map(|slave| &mut slave.hosts);
+        let of_apps = self.apps.values_mut().flat_map(|app| &mut app.hosts);
+        let of_slaves = self.slaves.iter_mut().flat_map(|slave| &mut slave.hosts).chain(of_apps);
         for host in self.servers.iter_mut().map(|server| &mut server.host).chain(of_slaves) {
             *host = renamed(host);
         }
@@ -141,8 +151,12 @@ impl ClusterSpec {
 
     /// Returns the hosts of all servers and slaves.
     pub fn node_hosts(&self) -> BTreeSet<HostAddress> {
-        let of_slaves = self.slaves.iter().flat_map(|slave| &slave.hosts).chain(self.backup.host());
-        self.servers.iter().map(|server| &server.host).chain(of_slaves).cloned().gather()
+        self.servers.iter().map(|server| &server.host).chain(self.slave_hosts()).cloned().gather()
+    }
+
+    fn slave_hosts(&self) -> impl Iterator<Item = &HostAddress> {
+        let of_apps = self.apps.values().flat_map(|app| &app.hosts);
+        self.slaves.iter().flat_map(|slave| &slave.hosts).chain(of_apps).chain(self.backup.host())
     }
 }
 
@@ -167,8 +181,10 @@ fn parse_source(at: &Source<'_>, names: Expand<'_>) -> Result<ClusterSpec, YamlE
         return Err(tree.error(&["generation"], message.into()));
     }
     tree.remove_fields(EXTENSION);
-    for path in [&["servers"][..], &["slaves", "host"], &["slaves", "hosts"]] {
-        tree.expand(path, names);
+    tree.expand(&["servers"], names);
+    for field in ["host", "hosts"] {
+        tree.expand(&["slaves", field], names);
+        tree.expand(&["apps", "*", field], names);
     }
     let mut spec: ClusterSpec = tree.deserialize()?;
     let refuse = |path: &[&str], message: String| Err(tree.error(path, message));
@@ -186,6 +202,9 @@ fn parse_source(at: &Source<'_>, names: Expand<'_>) -> Result<ClusterSpec, YamlE
     if let Some(index) = spec.slaves.iter().position(|slave| slave.pairs.is_empty() || slave.hosts.is_empty())
     {
         return refuse(&["slaves", &index.to_string()], "a slave needs a host and at least one pair".into());
+    }
+    for (name, app) in &spec.apps {
+        app.open_pair(name).map_err(|message| tree.error(&["apps", name], message))?;
     }
     spec.parameters.iter_mut().for_each(|(name, value)| convert_setting_kind(name, value));
     if let Some(all) = joined_quotas(&tree, &spec)?
@@ -221,7 +240,8 @@ fn parse_source(at: &Source<'_>, names: Expand<'_>) -> Result<ClusterSpec, YamlE
 fn quota_missed_by_one_slot(spec: &ClusterSpec) -> Option<MisnamedQuota> {
     let limited = Parameters::with_overrides(&spec.parameters).ok()?.quotas().ok()?.into_keys().gather();
     let pairs = || spec.slaves.iter().flat_map(|slave| &slave.pairs);
-    let used = pairs().filter_map(|pair| Some(pair.pair().ok()?.namespace)).gather();
+    let of_apps = spec.apps.iter().filter_map(|(name, app)| Some(app.open_pair(name).ok()?.namespace));
+    let used = pairs().filter_map(|pair| Some(pair.pair().ok()?.namespace)).chain(of_apps).gather();
     let found = MisnamedQuota::among(&limited, &used);
     found.into_iter().find(|quota| pairs().any(|pair| pair.namespace == quota.named))
 }
@@ -244,7 +264,8 @@ fn convert_setting_kind(name: &str, value: &mut Setting) {
     };
 }
 
-/// Validates each entry under `quotas`, and returns them as the value of the parameter.
+/// Validates each entry under `quotas` and each application's quota, and returns them as the value of the
+/// parameter.
 fn joined_quotas(tree: &Tree<'_>, spec: &ClusterSpec) -> Result<Option<String>, YamlError> {
     let mut entries = Vec::new();
     for (name, quota) in &spec.quotas {
@@ -254,20 +275,20 @@ fn joined_quotas(tree: &Tree<'_>, spec: &ClusterSpec) -> Result<Option<String>, 
             .map_err(|message| tree.error(&[QUOTAS, name.as_str()], message))?;
         entries.push(entry);
     }
+    for (name, app) in &spec.apps {
+        let Some(written) = &app.quota else { continue };
+        let error = |message| tree.error(&["apps", name, "quota"], message);
+        let (quota, [namespace, _]) =
+            (parse_app_quota(&written.to_string()).map_err(error)?, app.namespaces(name).map_err(error)?);
+        if spec.quotas.contains_key(namespace.as_str()) {
+            return Err(error(format!("{namespace} also has an entry under quotas; keep one of the two")));
+        }
+        entries.push(spell_quotas(&[(namespace, quota)].into()));
+    }
     Ok((!entries.is_empty()).then(|| entries.join(",")))
 }
 
 /// Reads a section that has a heading but no entries as an empty one.
 fn or_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
-}
-
-fn one_or_many<'de, D: Deserializer<'de>, T: serde::de::DeserializeOwned>(
-    from: D,
-) -> Result<Vec<T>, D::Error> {
-    let items = match serde_yaml::Value::deserialize(from)? {
-        serde_yaml::Value::Sequence(items) => items,
-        one => vec![one],
-    };
-    items.into_iter().map(|item| serde_yaml::from_value(item).map_err(serde::de::Error::custom)).collect()
 }

@@ -39,11 +39,7 @@ impl PairSpec {
     /// Returns the pair with its defaults filled in, and without a password.
     pub(crate) fn pair(&self) -> Result<Pair, EditError> {
         let protocol = self.protocol.unwrap_or(Protocol::Memcache);
-        let listen = match &self.listen {
-            None => protocol.default_listen().into(),
-            Some(Setting::Text(text)) if text.parse::<u16>().is_err() => text.clone(),
-            Some(port) => format!("127.0.0.1:{port}"),
-        };
+        let listen = self.listen.as_ref().map_or(protocol.default_listen().into(), listen_address);
         let mut namespace = self.namespace.clone();
         if self.one_slot && namespace.tag().is_none() {
             namespace = format!("{{{namespace}}}").parse().map_err(|error: dkc_base::ids::BadWord| {
@@ -60,6 +56,14 @@ impl PairSpec {
         let group = self.socket_group.as_ref().map(Setting::to_string);
         pair.socket_access = SocketAccess::of_new_pair(&pair.listen, group);
         Ok(pair)
+    }
+}
+
+/// Puts a port on 127.0.0.1, and leaves any other address as it is.
+pub(super) fn listen_address(written: &Setting) -> String {
+    match written {
+        Setting::Text(text) if text.parse::<u16>().is_err() => text.clone(),
+        port => format!("127.0.0.1:{port}"),
     }
 }
 
@@ -85,4 +89,15 @@ fn time_ms<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> 
     };
     // An excessive time saturates, and the pair's validation then names the allowed range.
     Ok(Some(ms.try_into().unwrap_or(u32::MAX)))
+}
+
+/// Reads a list, or its only item.
+pub(super) fn one_or_many<'de, D: Deserializer<'de>, T: serde::de::DeserializeOwned>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    let items = match serde_yaml::Value::deserialize(from)? {
+        serde_yaml::Value::Sequence(items) => items,
+        one => vec![one],
+    };
+    items.into_iter().map(|item| serde_yaml::from_value(item).map_err(serde::de::Error::custom)).collect()
 }

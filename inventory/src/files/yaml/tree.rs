@@ -82,7 +82,8 @@ impl Node {
         let ordinal = self.ordinal;
         match (&mut self.content, path) {
             (Content::Map(entries), [step, rest @ ..]) => {
-                let is_match = |key: &Node| key.text().is_some_and(|key| key.eq_ignore_ascii_case(step));
+                let is_match =
+                    |key: &Node| *step == "*" || key.text().is_some_and(|key| key.eq_ignore_ascii_case(step));
                 let values = entries.iter_mut().filter(|(key, _)| is_match(key));
                 values.for_each(|(_, value)| value.expand(rest, expand));
             }
