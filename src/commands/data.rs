@@ -21,6 +21,7 @@ pub(crate) mod redis;
 pub(crate) mod sealed;
 mod server;
 pub(crate) mod sub;
+mod usage;
 pub(crate) mod user;
 pub(crate) mod values;
 mod watch;
@@ -104,6 +105,7 @@ fn verb_syntax() -> Syntax {
         .idiom("#show? keys of|in? app? APP", "APP keys")
         .at_prompt()
         .idiom("count|dbsize keys? of|in? app? APP", "APP count")
+        .idiom("data? usage of|for? app? APP", "APP usage")
         .idiom("#show all keys", "keys")
         .idiom("redis-cli? scan|--scan", "keys")
         .idiom("how many keys|records", "count")
@@ -278,6 +280,9 @@ pub enum DataCommand {
     /// Count keys and bytes
     #[command(add = Syntax::new().verbs("count").search("size"))]
     Count,
+    /// Show the keys, the size, the share without expiry and the largest key of each prefix
+    #[command(add = Syntax::new().search("bigkeys memkeys prefixes space"))]
+    Usage(usage::Args),
     /// Write all keys with their values, as lines of JSON, as commands or as an RDB file
     #[command(add = Syntax::new().verbs("export").synonyms("backup save").main("to", Shape::Any))]
     Export(export::Args),
@@ -355,6 +360,7 @@ impl Args {
             | DataCommand::Attr { .. }
             | DataCommand::History { .. }
             | DataCommand::Count
+            | DataCommand::Usage(_)
             | DataCommand::Locate { .. }
             | DataCommand::Watch(_)
             | DataCommand::User(user::UserCommand::List)
@@ -423,6 +429,7 @@ async fn run_command(
         DataCommand::Export(args) => export::run(session, server, args).await,
         DataCommand::Import(args) => import::run(session, server, args, is_namespace_chosen).await,
         DataCommand::Migrate(args) => migrate::run(session, server, args).await,
+        DataCommand::Usage(args) => usage::run(session, server, args).await,
         DataCommand::Watch(args) => watch::run(session, &server.cluster, &server.namespace, args).await,
         DataCommand::Keys { prefix, limit } => keys::list(session, server, prefix, limit).await,
         DataCommand::User(command) => user::run(session, server, command).await,

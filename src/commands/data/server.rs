@@ -37,6 +37,13 @@ pub(crate) struct Server {
     pub has_missed: bool,
 }
 
+/// The size of a namespace.
+#[derive(Clone, Copy)]
+pub(crate) struct Size {
+    pub keys: u64,
+    pub bytes: u64,
+}
+
 impl Server {
     /// Connects to the first server of the cluster that answers.
     pub(crate) async fn find(
@@ -127,6 +134,23 @@ impl Server {
             Reply::Count { records, .. } => Ok(records),
             other => Err(CommandError::bug(format!("unexpected reply to a count: {other:?}"))),
         }
+    }
+
+    /// Returns the number, the namespace and the size of each Redis database that has keys.
+    pub(crate) async fn filled_databases(&mut self) -> Result<Vec<(u32, Namespace, Size)>, CommandError> {
+        let mut filled = Vec::new();
+        for number in 0..dkc_cluster::config::DATABASES {
+            // A name that is too long for the suffix has no other databases.
+            let Ok(namespace) = self.namespace.database(number) else { break };
+            match self.request(DataRequest::Count { namespace: namespace.clone() }).await? {
+                Reply::Count { records: 0, .. } => {}
+                Reply::Count { records, bytes } => {
+                    filled.push((number, namespace, Size { keys: records, bytes }))
+                }
+                other => return Err(CommandError::bug(format!("unexpected reply to a count: {other:?}"))),
+            }
+        }
+        Ok(filled)
     }
 
     /// Reads the record of a string key. Fails if the key holds another type.

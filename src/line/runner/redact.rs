@@ -292,7 +292,7 @@ mod tests {
         address architecture backup cert_file cluster_id commands config confirm data_dir description dir every \
         group host host_key hosts hosts_group key_file label listen new_listen operation parameter parameters \
         parent prefix \
-        queue reset selectors sentinel slaves socket_group spares topic upstream_ca_file upstream_password_file \
+        queue reset selectors sentinel separators slaves socket_group spares topic upstream_ca_file upstream_password_file \
         upstream_sentinel upstream_sentinel_password_file upstream_sentinel_user upstream_user user zone \
         backup:node_host \
         data:element data:key data:keys data:new data:old explain:code launch:from launch:redis \
