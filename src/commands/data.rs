@@ -289,7 +289,7 @@ pub enum DataCommand {
     /// Store the keys of an export, or of an RDB or append-only file of Redis or Valkey
     #[command(add = import_syntax())]
     Import(import::Args),
-    /// Move the keys of a running Redis or Valkey, and follow its changes until the applications switch
+    /// Move the keys of a running Redis or Valkey until the applications switch, or copy another cluster's
     #[command(add = Syntax::new().verbs("migrate").main("from", Shape::Any).search("replicaof slaveof"))]
     Migrate(migrate::Args),
     /// Print every change of the namespace as a line of JSON, until Ctrl-C

@@ -61,7 +61,7 @@ impl Snapshot<'_> {
         namespace: &Namespace,
         mut take: impl FnMut(Vec<ExportedRecord>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        self.read_while(namespace, |records| take(records).map(|()| true)).await
+        self.read_while(namespace, async |records| take(records).map(|()| true)).await
     }
 
     /// Returns all records of a small namespace.
@@ -80,7 +80,7 @@ impl Snapshot<'_> {
 
     pub(crate) async fn has_keys(&mut self, namespace: &Namespace) -> Result<bool, CommandError> {
         let mut is_empty = true;
-        self.read_while(namespace, |records| {
+        self.read_while(namespace, async |records| {
             is_empty = records.is_empty();
             Ok(is_empty)
         })
@@ -89,10 +89,10 @@ impl Snapshot<'_> {
     }
 
     /// Like [`Snapshot::read`], but stops once `take` returns false.
-    async fn read_while(
+    pub(crate) async fn read_while(
         &mut self,
         namespace: &Namespace,
-        mut take: impl FnMut(Vec<ExportedRecord>) -> Result<bool, CommandError>,
+        mut take: impl AsyncFnMut(Vec<ExportedRecord>) -> Result<bool, CommandError>,
     ) -> Result<(), CommandError> {
         let inventory = &self.inventory;
         let lost = |reason: String| {
@@ -124,7 +124,7 @@ impl Snapshot<'_> {
                         "{source_server} has restarted, or the export has paused for too long"
                     )));
                 };
-                if !take(page.records)? {
+                if !take(page.records).await? {
                     return Ok(());
                 }
                 cursor = page.next;

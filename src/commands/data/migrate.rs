@@ -1,5 +1,8 @@
 //! `data migrate` moves the keys of a live Redis or Valkey into a namespace. The work is done by
-//! [`dkc_archive::migrate`] on a thread of its own. This file serves that thread's requests.
+//! [`dkc_archive::migrate`] on a thread of its own. This file serves that thread's requests. [`copy`] takes
+//! the keys from another dkc cluster instead.
+
+mod copy;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, mpsc as blocking};
@@ -48,15 +51,24 @@ const PASSWORD_FILE_MAX_BYTES: usize = 4096;
                   command stops and keeps the copy. --dry-run reads all keys, and reports what would fail later.\n\n\
                   Database N of the source becomes database N of the namespace. If the URL ends with /N, only that database \
                   moves, into the namespace itself. A Redis Cluster is recognised by any of its nodes.\n\n\
+                  With a cluster's name as the source, the command copies one moment of an application, and follows no changes. \
+                  The copy replaces the keys of all databases, and has no users.\n\n\
                   EXAMPLES\n  data migrate -n c0 --namespace {shop} --from redis://10.0.0.9\n  \
                   data migrate -n c0 --from rediss://ann@cache.example:6380/2 --password-file redis.password\n  \
                   data migrate -n c0 --from redis://10.0.0.7:26379,10.0.0.8:26379 --sentinel mymaster\n  \
-                  data migrate -n c0 --from redis://10.0.0.9 --keep-existing"
+                  data migrate -n c0 --from redis://10.0.0.9 --keep-existing\n  \
+                  data migrate -n c1 --namespace {shop} --from c0 --without jobs: --without session:"
 )]
 pub struct Args {
     #[arg(long, value_name = "URL", add = Secret::If(may_have_password))]
-    #[arg(help = "The source: redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS")]
+    #[arg(
+        help = "The source: redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], rediss:// for TLS, or CLUSTER[/APP] of this \
+                inventory"
+    )]
     pub from: SecretText,
+    /// From a cluster, leave out the keys with this prefix; repeatable
+    #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    without: Vec<String>,
     /// File whose first line is the source's password
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
@@ -200,6 +212,25 @@ fn loss_warning(keys: &[(Namespace, u64)], is_resuming: bool) -> String {
 
 pub(crate) async fn run(session: &mut Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     let (keeps_existing, with_functions) = (args.keep_existing, args.with_functions);
+    let inventory = session.inventory()?;
+    if let Some(source) = copy::Source::of(&inventory, &args.from, &server.namespace, &args.without) {
+        let files = [&args.password_file, &args.ca_file, &args.cert_file];
+        if keeps_existing
+            || args.scan
+            || args.idle.is_some()
+            || args.sentinel.is_some()
+            || files.iter().any(|it| it.is_some())
+        {
+            let message = "a copy from a cluster takes only --without and --with-functions";
+            return Err(CommandError::usage(message).next("help data migrate"));
+        }
+        return copy::run(session, server, source?, with_functions).await;
+    }
+    if !args.without.is_empty() {
+        return Err(
+            CommandError::usage("--without needs a registered cluster as the source").next("list cluster")
+        );
+    }
     let options = options(session, server, args)?;
     check_no_upstream(session, &server.cluster, &options)?;
     check_accepts_writes(server).await?;

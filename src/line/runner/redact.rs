@@ -293,7 +293,7 @@ mod tests {
         group host host_key hosts hosts_group key_file label listen new_listen operation parameter parameters \
         parent prefix \
         queue reset selectors sentinel separators slaves socket_group spares topic upstream_ca_file upstream_password_file \
-        upstream_sentinel upstream_sentinel_password_file upstream_sentinel_user upstream_user user zone \
+        upstream_sentinel upstream_sentinel_password_file upstream_sentinel_user upstream_user user without zone \
         backup:node_host \
         data:element data:key data:keys data:new data:old explain:code launch:from launch:redis \
         maintenance:program pull:words push:words restore:keys set:value upgrade:to";
