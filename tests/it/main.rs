@@ -10,6 +10,7 @@
 mod activity;
 mod addresses;
 mod affected;
+mod app_access;
 mod applications;
 mod apply;
 mod apply_file;

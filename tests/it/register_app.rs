@@ -146,7 +146,7 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
     let loopback = Loopback::running(1);
     let ports = [free_port(), free_port()];
     for (name, port) in ["shop", "blog"].into_iter().zip(ports) {
-        loopback.ok(&format!("register app {name} --on 127.0.0.1 --listen {port} --yes"));
+        loopback.ok(&format!("register app {name} --on 127.0.0.1 --listen {port} --no-password --yes"));
     }
     loopback.ok("data shop set cart full");
     loopback
