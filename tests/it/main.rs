@@ -11,6 +11,7 @@ mod activity;
 mod addresses;
 mod affected;
 mod app_access;
+mod app_data;
 mod applications;
 mod apply;
 mod apply_file;

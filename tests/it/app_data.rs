@@ -1,0 +1,87 @@
+//! Tests `data usage`, and the copy of an application to another cluster.
+
+use serde_json::{Value, json};
+
+use crate::backup::client::Client;
+use crate::loopback::Loopback;
+use crate::support::shared::free_port;
+use crate::true_answers::last;
+
+fn usage(loopback: &Loopback, options: &str) -> Vec<Value> {
+    serde_json::from_str(&loopback.dkc(&format!("data usage {options} -o json")).ok().stdout).expect("JSON")
+}
+
+/// Returns the database, the prefix and the keys of each row.
+fn counts(rows: &[Value]) -> Value {
+    rows.iter().map(|row| json!([row["database"], row["prefix"], row["keys"]])).collect()
+}
+
+#[test]
+fn usage_counts_every_key_of_a_spread_namespace_once_while_a_server_is_down() {
+    let (loopback, port) = Loopback::bootstrapped();
+    let set = |number: u32| {
+        let (prefix, seconds) = [("user:", 0), ("cart:", 600), ("cart:", 0)][number as usize % 3];
+        format!("set {prefix}{number:05}:x 0 {seconds} 2 noreply\r\nab\r\n")
+    };
+    let writes = String::from_iter((0..3000).map(set)) + "set counter 0 0 1\r\n7\r\n";
+    assert!(crate::support::exchange(port, &writes).contains("STORED"));
+    loopback.kill_node("c0-0");
+    let rows = usage(&loopback, "-n c0");
+    assert_eq!(counts(&rows), json!([[0, "cart:", 2000], [0, "user:", 1000], [0, "", 1]]));
+    assert_eq!(
+        [&rows[0]["bytes"], &rows[0]["bytes_without_expiry"], &rows[2]["largest_bytes"]],
+        [28_000, 14_000, 8]
+    );
+    let users = usage(&loopback, "-n c0 --prefix user: --limit 1");
+    assert_eq!([&users[0]["keys"], &users[1]["keys"]], [1, 999]);
+    assert!(users[1]["prefix"].is_null());
+}
+
+#[test]
+fn an_application_is_measured_and_copied_with_its_databases_and_functions() {
+    let (loopback, [live, staging]) = (Loopback::running(1), [(); 2].map(|()| free_port().to_string()));
+    let second = format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", free_port());
+    loopback.ok(&format!("--yes -c '{second}; deploy -n c1; start cluster -n c1'"));
+    loopback.ok(&format!("register app shop -n c0 --on 127.0.0.1 --listen {live} --no-password --yes"));
+    let mut client = Client::to(&live);
+    last(
+        &mut client,
+        "set user:1 Ann; set jobs:1 mail; select 3; set user:2 Bob ex 900; select 15; hset cart:1 tea 2",
+    );
+    last(&mut client, "select 0");
+    let fill = "for i = 1, 30000 do redis.call('rpush', KEYS[1], i) end";
+    loopback.ok(&format!("data shop eval \"{fill}\" 1 log:all"));
+    let library = "#!lua name=own\nredis.register_function('seven', function() return 7 end)";
+    loopback.ok(&format!("data shop function load \"{library}\""));
+    loopback.ok("data shop user set web 'on >word ~* +get'");
+    let rows = usage(&loopback, "shop");
+    assert_eq!(
+        counts(&rows),
+        json!([[0, "log:", 1], [0, "jobs:", 1], [0, "user:", 1], [3, "user:", 1], [15, "cart:", 1]])
+    );
+    assert_eq!(rows[0]["largest_key"], "log:all");
+    loopback.dkc("data usage --namespace {shop} -n c0").ok().says("100 %").says("\"log:all\"");
+
+    loopback.ok(&format!(
+        "register app test -n c1 --on 127.0.0.1 --listen {staging} --spread --no-password --yes"
+    ));
+    let mut copy = Client::to(&staging);
+    last(&mut copy, "select 7; set stale yes");
+    let migrate = "data migrate -n c1 --namespace test --from c0/shop --without jobs:";
+    loopback.dkc(&format!("{migrate} --dry-run")).ok().says("would copy 2 keys of database 0");
+    loopback.dkc(&format!("{migrate} --yes")).exits(5).says("test-7 has 1 key");
+    assert_eq!(last(&mut copy, "get stale"), "yes");
+    loopback.dkc(&format!("{migrate} --confirm c1")).ok().says("4 keys copied");
+    assert_eq!(
+        counts(&usage(&loopback, "test")),
+        json!([[0, "log:", 1], [0, "user:", 1], [3, "user:", 1], [15, "cart:", 1]])
+    );
+    assert_eq!(["select 0; llen log:all", "fcall seven 0"].map(|line| last(&mut copy, line)), ["30000", "7"]);
+    assert!((1..=900).contains(&last(&mut copy, "select 3; ttl user:2").parse::<i64>().unwrap()));
+    loopback.dkc("data test user list").ok().never_says("web");
+    loopback
+        .dkc("data migrate -n c0 --namespace {shop}-3 --from c0/shop --confirm c0")
+        .says("a part of its source");
+    loopback.dkc("data migrate -n c1 --namespace test --from c0/shpo --confirm c1").says("has no keys");
+    assert_eq!([last(&mut client, "dbsize"), last(&mut copy, "dbsize")], ["3", "1"]);
+}
