@@ -25,6 +25,7 @@ slaves:
   - hosts: [10.0.0.20, 10.0.0.21]
     pairs:
       - {protocol: memcache, listen: 11211, namespace: cache, cache: {bytes: 64MiB, ttl_ms: 1s}}
+      - {protocol: redis, listen: "0.0.0.0:6390", namespace: sessions, emulate: cluster, password: true}
 
 quotas:
   cache: {size: 2GiB, policy: lru}

@@ -35,6 +35,7 @@ mod containers;
 mod data;
 mod degraded_hosts;
 mod dependencies;
+mod described_apps;
 mod discovery;
 mod disk_rollback;
 mod distributions;

@@ -36,6 +36,7 @@ mod render;
 mod replica_count;
 mod restart_after_repair;
 mod spec;
+mod spec_apps;
 mod symbolic_executor;
 mod tls;
 mod tokens;

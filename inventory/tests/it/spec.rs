@@ -20,11 +20,19 @@ use crate::lab::{self, operation};
 
 const EXAMPLE: &str = include_str!("../../example/cluster.yaml");
 
-fn parse(text: &str) -> ClusterSpec {
-    spec::parse(text, "cluster.yaml", &mut |_| None).unwrap_or_else(|problem| panic!("{problem:?}\n{text}"))
+/// The value of each variable is its name, and `UNSET` is not set.
+pub fn parse(text: &str) -> ClusterSpec {
+    let parsed = spec::parse(text, "cluster.yaml", &mut |_| None);
+    let mut parsed = parsed.unwrap_or_else(|problem| panic!("{problem:?}\n{text}"));
+    for app in parsed.apps.values_mut() {
+        if let Some(spec::PasswordSpec::Variable(name)) = &app.password {
+            app.digest = (name != "UNSET").then(|| PasswordHash::of(name.as_bytes()));
+        }
+    }
+    parsed
 }
 
-fn matched(inventory: &Inventory, text: &str) -> SpecEdit {
+pub fn matched(inventory: &Inventory, text: &str) -> SpecEdit {
     let mut next = 1000 + 100 * u128::from(inventory.generation.number());
     let mut fresh = || {
         next += 1;
@@ -36,7 +44,7 @@ fn matched(inventory: &Inventory, text: &str) -> SpecEdit {
     .unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-fn described(inventory: &Inventory) -> String {
+pub fn described(inventory: &Inventory) -> String {
     spec::describe(inventory, &"c0".parse().unwrap()).unwrap().file_text()
 }
 

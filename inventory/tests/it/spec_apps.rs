@@ -1,0 +1,166 @@
+//! Tests the applications of a description, and their move to another host.
+
+use dkc_cluster::config::{Pair, PasswordHash};
+use dkc_inventory::edit::{self, App, OldPassword};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::spec;
+
+use crate::lab;
+use crate::spec::{described, matched, parse};
+
+const WISH: &str = r#"cluster: c0
+servers: [a]
+apps:
+  shop: {hosts: [web1, web2], quota: 2GiB, password: {env: SHOP_PASSWORD}}
+  wiki: {hosts: [web1], protocol: memcached, quota: "4GiB:lru"}
+  jobs: {hosts: [web1, web2], sentinel: mymaster, password: {env: JOBS_PASSWORD}}
+"#;
+
+fn applied(before: &Inventory, text: &str) -> Inventory {
+    matched(before, text).outcome.inventory
+}
+
+fn app(namespace: &str) -> App {
+    App { cluster: "c0".parse().unwrap(), namespace: namespace.parse().unwrap() }
+}
+
+fn pairs(inventory: &Inventory, namespace: &str) -> Vec<Pair> {
+    app(namespace).pairs(inventory).into_iter().map(|(_, pair)| pair.clone()).collect()
+}
+
+fn refusal(before: &Inventory, text: &str) -> String {
+    let result =
+        spec::match_spec(before, &parse(text), &mut lab::counter(), &mut |_, _| PasswordHash::of(b""));
+    result.unwrap_err().to_string()
+}
+
+#[test]
+fn the_urls_follow_from_the_description_whatever_its_history() {
+    let first = applied(&Inventory::empty(), WISH);
+    let shop = pairs(&first, "{shop}");
+    assert_eq!((shop.len(), shop[0].password_sha256), (2, Some(PasswordHash::of(b"SHOP_PASSWORD"))));
+    assert!(
+        shop[0] == shop[1] && app("{shop}").pairs(&first).iter().all(|(id, it)| first.allows_no_tls(*id, it))
+    );
+    // These ports are in the configurations of users' applications, so they must never change.
+    let listens = ["{shop}", "wiki", "{jobs}"].map(|name| pairs(&first, name).remove(0).listen);
+    assert_eq!(listens, ["127.0.0.1:23808", "127.0.0.1:23613", "127.0.0.1:21631"]);
+    let quotas = first.clusters[&app("wiki").cluster].parameters["quotas"].to_string();
+    assert!(quotas.contains("{shop}:2GiB:refuse") && quotas.contains("wiki:4GiB:lru"), "{quotas}");
+
+    let later =
+        format!("{WISH}  api: {{hosts: web2, password: no}}\n").replace("web2], quota", "web2, web3], quota");
+    let (grown, rebuilt) = (applied(&first, &later), applied(&Inventory::empty(), &later));
+    assert_eq!(pairs(&grown, "{shop}"), [&shop[..], &shop[..1]].concat());
+    let text = described(&grown);
+    for name in ["{shop}", "wiki", "{jobs}", "{api}"] {
+        assert_eq!(pairs(&rebuilt, name), pairs(&grown, name));
+        assert_eq!(pairs(&applied(&Inventory::empty(), &text), name), pairs(&grown, name));
+    }
+    assert!(!text.contains("slaves") && !text.contains("apps_without_tls"), "{text}");
+    assert!(!matched(&grown, &text).outcome.is_changed && !matched(&grown, &later).outcome.is_changed);
+}
+
+#[test]
+fn a_password_changes_only_if_its_source_has_a_new_one() {
+    let with = |source: &str| WISH.replace("{env: SHOP_PASSWORD}", source);
+    let first = applied(&Inventory::empty(), WISH);
+    assert!(refusal(&Inventory::empty(), &with("{env: UNSET}")).contains("UNSET is empty or not set"));
+    let next = Some(PasswordHash::of(b"NEXT"));
+    let rotating = edit::modify_app(&first, &app("{shop}"), next, OldPassword::Keep).unwrap().inventory;
+    for source in ["{env: UNSET}", "true", "{env: SHOP_PASSWORD}", "{env: NEXT}"] {
+        assert!(!matched(&rotating, &with(source)).outcome.is_changed, "{source}");
+    }
+    let replaced = pairs(&applied(&rotating, &with("{env: OTHER}")), "{shop}");
+    assert!(replaced.iter().all(|pair| pair.passwords().eq([PasswordHash::of(b"OTHER")])));
+
+    let (mut count, generated) = (0_u8, parse(&with("true")));
+    let mut generate = |_, _: &str| {
+        count += 1;
+        PasswordHash::of(&[count])
+    };
+    spec::match_spec(&Inventory::empty(), &generated, &mut lab::counter(), &mut generate).unwrap();
+    assert_eq!(count, 1, "all hosts share one generated password");
+}
+
+#[test]
+fn a_description_neither_moves_an_application_nor_hides_its_keys_unasked() {
+    let of = |entry: &str| {
+        format!("cluster: c0\nservers: [a]\napps:\n  pages: {{hosts: b, password: no, {entry}}}\n")
+    };
+    let before = applied(&Inventory::empty(), &of("layout: spread, listen: 6380"));
+    assert!(refusal(&before, &of("layout: spread")).contains(r#"listen: "127.0.0.1:6380""#));
+    assert!(refusal(&before, &of("listen: 6380")).contains("layout: spread"));
+    let second =
+        |entry: &str| of("layout: spread, listen: 6380") + &format!("  {entry}, hosts: b, password: no}}");
+    assert!(refusal(&before, &second("pages-2: {layout: spread")).contains("share their keys"));
+    assert!(refusal(&before, &second("shop: {listen: 6380")).contains("another listen"));
+}
+
+#[test]
+fn a_mistake_in_an_application_is_named_with_its_line() {
+    for (entry, cause) in [
+        ("{hosts: b}", "needs the field password"),
+        ("{hosts: b, password: hunter2-hunter2-hunter2}", "holds no password"),
+        ("{hosts: [], password: no}", "needs a host"),
+        ("{hosts: b, password: yes, listen: '0.0.0.0:1'}", "needs tls"),
+        ("{hosts: b, password: no, tls: true}", "needs a password"),
+        ("{hosts: b, password: no, quota: lots}", "size of a quota"),
+    ] {
+        let text = format!("cluster: c0\nservers: [a]\napps:\n  shop: {entry}\n");
+        let problem = format!("{:?}", spec::parse(&text, "c.yaml", &mut |_| None).unwrap_err());
+        assert!(
+            problem.contains("c.yaml:4:") && problem.contains(cause) && !problem.contains("hunter"),
+            "{problem}"
+        );
+    }
+}
+
+#[test]
+fn a_pair_that_is_added_beside_equal_ones_gets_their_password() {
+    let of = |hosts: &str| {
+        format!(
+            "cluster: c0\nservers: [a]\nslaves: [{{hosts: [{hosts}], pairs: [{{namespace: app, password: yes}}]}}]"
+        )
+    };
+    let before = applied(&Inventory::empty(), &of("b"));
+    let mut never = |_, _: &str| panic!("a second password");
+    let after = spec::match_spec(&before, &parse(&of("b, c")), &mut lab::counter(), &mut never).unwrap();
+    assert_eq!(
+        pairs(&after.outcome.inventory, "app"),
+        [pairs(&before, "app"), pairs(&before, "app")].concat()
+    );
+}
+
+#[test]
+fn a_socket_that_is_open_to_all_stays_so_until_it_gets_a_group() {
+    let of = |fields: &str| {
+        format!("cluster: c0\nservers: [a]\nslaves: [{{host: b, pairs: [{{listen: /run/a/s{fields}}}]}}]")
+    };
+    let is_open = |inventory: &Inventory| inventory.slaves.values().all(|slave| slave.pairs[0].is_open());
+    let mut before = applied(&Inventory::empty(), &of(""));
+    assert!(!is_open(&before));
+    before.slaves.values_mut().for_each(|slave| slave.pairs[0].socket_access = None);
+    assert!(is_open(&applied(&before, &described(&before))));
+    let closed = applied(&before, &of(", socket_group: www"));
+    assert!(!is_open(&closed) && !matched(&closed, &described(&closed)).outcome.is_changed);
+}
+
+#[test]
+fn pairs_move_to_another_host_with_their_urls() {
+    let text =
+        format!("{WISH}  api: {{hosts: 10.0.0.1, listen: '10.0.0.1:7000', tls: true, password: true}}\n");
+    let before = applied(&Inventory::empty(), &text.replace("web1", "10.0.0.1").replace("web2", "10.0.0.2"));
+    let (c0, [from, to]) = (app("wiki").cluster, ["10.0.0.1", "10.0.0.2"].map(|host| host.parse().unwrap()));
+    let moved = edit::move_pairs(&before, &c0, (&from, &to), &mut lab::counter()).unwrap();
+    let after = &moved.outcome.inventory;
+    for name in ["{shop}", "wiki", "{jobs}"] {
+        assert_eq!(pairs(after, name), pairs(&before, name)[..1], "the new host has each pair once");
+    }
+    assert_eq!(pairs(after, "{api}")[0].listen, "10.0.0.2:7000");
+    let again = edit::move_pairs(after, &c0, (&from, &to), &mut lab::counter()).unwrap();
+    assert_eq!(
+        (again.outcome.is_changed, again.changed, again.retired),
+        (false, moved.changed, moved.retired)
+    );
+}
