@@ -274,7 +274,7 @@ fn a_password_is_made_once_and_replaced_or_removed_on_request() {
     );
     check(
         register(&open, "/run/dkc/app.sock", hash("x")),
-        "Usage DKC-E0210: invalid password: a Unix socket has none; its directory's permissions control access",
+        "Usage DKC-E0210: invalid password: a Unix socket has none; its group controls access",
     );
 
     let modify = |new_listen: Option<&str>, password| {

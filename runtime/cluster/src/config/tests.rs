@@ -276,7 +276,7 @@ fn a_pair_with_a_password_listens_anywhere_but_on_a_unix_socket() {
         &protected("namespace: app"),
         "id: 0",
         "id: 1",
-        "node.yaml:12:7: password: a Unix socket has none; its directory's permissions control access",
+        "node.yaml:12:7: password: a Unix socket has none; its group controls access",
     );
     let short = tcp.replacen("password_sha256: ", "password_sha256: x", 1);
     assert!(parse(&short).unwrap_err().contains("not a SHA-256: 64 hex digits"));
