@@ -14,6 +14,7 @@ use dkc_base::ids::NodeUuid;
 #[cfg(not(feature = "simulation"))]
 use dkc_cluster::config::Protocol;
 use dkc_cluster::config::{NodeConfig, Role, paths};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_node::config::ConfigError;
 #[cfg(not(feature = "simulation"))]
 use dkc_node::slave_error::SlaveError;
@@ -226,7 +227,13 @@ fn run_command(command: DaemonCommand) -> Result<ExitCode, Failure> {
             println!("{}", if is_new { "made" } else { "already there" });
         }
         DaemonCommand::CheckConfig(directory) => {
-            for warning in config::read(&directory.path)?.warnings() {
+            let config = config::read(&directory.path)?;
+            if config.pairs().iter().any(|pair| pair.certificate.is_some() || pair.socket_group().is_some()) {
+                let in_use = config_in_use(&directory.path);
+                dkc_slave::check_new_pairs(config.pairs(), in_use.as_ref().map_or(&[], NodeConfig::pairs))
+                    .map_err(Failure::new)?;
+            }
+            for warning in config.warnings() {
                 println!("warning: {warning}");
             }
             println!("ok");
@@ -383,6 +390,13 @@ fn request_line(args: &[String]) -> Result<String, Failure> {
     let read = std::io::stdin().read_line(&mut line);
     read.map_err(|error| Failure::new(format!("cannot read the request: {error}")))?;
     Ok(line.trim_end_matches('\n').to_owned())
+}
+
+fn config_in_use(directory: &Path) -> Option<NodeConfig> {
+    let request = ControlRequest::STATUS.to_json().ok()?;
+    let answer = control::ask(&directory.join(paths::CONTROL_SOCKET), &request, CTL_TIMEOUT).ok()?;
+    let ControlReply::Status(status) = ControlReply::from_json(&answer).ok()? else { return None };
+    NodeConfig::parse(&status.config_in_use?, paths::CONFIG).ok()
 }
 
 fn ctl(directory: &Path, line: &str) -> Result<ExitCode, Failure> {

@@ -150,13 +150,13 @@ fn clients_keep_connecting_through_a_new_authority_and_a_renewal_of_their_own_ce
         let made = generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
         (saved(&loopback, "own.pem", &(made.cert.pem() + &made.signing_key.serialize_pem())), made.cert.pem())
     };
-    connection(&loopback, &format!("register app api --on 127.0.0.1 --tls --listen {api}"));
     let file = saved(&loopback, "own.pem", "not yet issued");
     let register = format!("register app own --on 127.0.0.1 --tls --listen {own} --cert-file {file}");
     let failed = loopback.dkc(&format!("{register} --yes")).says("no certificate in PEM");
     assert_ne!(failed.status, 0);
     let (_, first) = renew();
     connection(&loopback, &register);
+    connection(&loopback, &format!("register app api --on 127.0.0.1 --tls --listen {api}"));
     let authorities = || loopback.dkc("tls show -n c0 --ca").ok().stdout;
     let old = authorities();
     assert!(trusts(own, &first) && !trusts(own, &old));

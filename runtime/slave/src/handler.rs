@@ -6,7 +6,6 @@ use std::time::Duration;
 use dkc_base::ids::RingVersion;
 use dkc_cluster::config::{ConfigChange, Parameters};
 use dkc_cluster::control::{ControlReply, ControlRequest, Figures, NodeStatus, RoleStatus, SlaveStatus};
-use dkc_net::own_certificate::OwnCertificate;
 use dkc_node::config;
 use dkc_node::config::ReloadError;
 use dkc_node::control::{Handler, reloaded};
@@ -133,12 +132,10 @@ impl Slave {
         // It needs a restart, because systemd grants access to that directory only when the unit starts.
         let mut pairs = wanted.pairs().to_vec();
         pairs.retain(|pair| self.pairs.is_open(pair) || !now.pairs().contains(pair));
-        let changed = pairs.iter().filter(|pair| !now.pairs().contains(pair));
-        for files in changed.filter_map(|pair| pair.certificate.as_deref()) {
-            OwnCertificate::check(files).map_err(ReloadError::Refused)?;
-        }
-        let sockets = self.pairs.bind(&pairs).await;
-        let sockets = sockets.map_err(|error| ReloadError::Refused(error.to_string()))?;
+        crate::host_needs::check_new_pairs(&pairs, now.pairs()).map_err(ReloadError::Refused)?;
+        let refused = |error: crate::SlaveError| ReloadError::Refused(error.to_string());
+        let sockets = self.pairs.bind(&pairs).await.map_err(refused)?;
+        pairs.iter().try_for_each(|pair| self.pairs.restrict(pair)).map_err(refused)?;
         if reload.change.reloads_pairs() {
             self.pairs.ask_for_twins(&pairs).await;
             // The new pairs may need a new certificate, which `dkc deploy` installs before the reload.

@@ -121,6 +121,7 @@ mod endpoints;
 mod handler;
 mod handover;
 mod host_limits;
+mod host_needs;
 mod keepalive;
 mod key_access;
 mod keys;
@@ -175,6 +176,7 @@ use dkc_router::{Router, RouterOptions};
 use endpoints::SharedResources;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+pub use host_needs::check_new_pairs;
 pub use listener::accept_passwords_without_tls;
 use memory::Memory;
 use pairs::Pairs;
@@ -440,6 +442,10 @@ async fn start(
     offered.extend(unbound.into_iter().map(|pair| pair.listen).zip(bound));
     slave.pairs.offer(offered);
     let sockets = slave.pairs.bind(&possible).await?;
+    // A group that is missing must not keep the other pairs closed.
+    for error in possible.iter().filter_map(|pair| slave.pairs.restrict(pair).err()) {
+        tracing::error!(%error, "a socket does not admit its group");
+    }
     // Load the saved choice between this cluster and its partner before opening the pairs, so that no command
     // goes to a cluster that is known to be no longer the primary.
     let partner = partner::Follower::load(slave.clone(), own.clone());

@@ -80,23 +80,27 @@ impl Pairs {
         for pair @ Pair { listen, .. } in wanted {
             let error = |source| SlaveError::Listen { listen: listen.clone(), source };
             let known = self.socket(listen).or_else(|| self.state.lock().offered.remove(listen));
-            // An operator may have restricted an open socket by hand.
-            let keeps_mode = !pair.is_on_socket() || (known.is_some() && pair.socket_access.is_none());
+            let is_new = known.is_none();
             sockets.push(match known {
                 Some(socket) => socket,
                 None => Arc::new(Socket::bind(listen).await.map_err(error)?),
             });
-            if !keeps_mode && !self.has_same_access(pair) {
+            if is_new && pair.is_on_socket() && pair.is_open() {
                 socket_access::apply(pair).map_err(error)?;
             }
         }
         Ok(sockets)
     }
 
-    fn has_same_access(&self, pair: &Pair) -> bool {
+    /// Gives a restricted socket its group and mode after [`Self::bind`], unless it has them already.
+    pub(crate) fn restrict(&self, pair: &Pair) -> Result<(), SlaveError> {
         let is_same =
             |open: &Pair| (&open.listen, &open.socket_access) == (&pair.listen, &pair.socket_access);
-        self.state.lock().open.iter().any(|endpoint| is_same(&endpoint.pair))
+        if pair.socket_access.is_none() || self.state.lock().open.iter().any(|it| is_same(&it.pair)) {
+            return Ok(());
+        }
+        socket_access::apply(pair)
+            .map_err(|source| SlaveError::Listen { listen: pair.listen.clone(), source })
     }
 
     /// Lets the router learn whether the pairs that get another namespace are only renamed to their twins.
