@@ -182,9 +182,17 @@ fn add_quotas(
 ) -> InventoryChanges {
     let primary = RingFacts::of(inventory, observed, name).and_then(|facts| facts.partner(inventory));
     let edited = primary.map(|primary| edit::copy_quotas(inventory, primary, name));
-    let Some(edited) = edited.filter(|edited| edited.is_changed && !plan.is_empty()) else {
+    let Some(edited) = edited.filter(|_| !plan.is_empty()) else { return InventoryChanges::default() };
+    let mut pending = inventory.undeployed();
+    pending.retain(|node| node.cluster() == name && inventory.deployed_of(node).is_some());
+    if !edited.is_changed {
+        // An earlier attempt may have saved the quotas, and failed to deliver them.
+        let note = format!(
+            "{name} has pending changes, which may include quotas; afterwards: apply config -c {name}"
+        );
+        plan.impact.extend((!pending.is_empty()).then_some(note));
         return InventoryChanges::default();
-    };
+    }
     let request = planning::ApplyRequest {
         operation: operation::begin(session),
         clusters: vec![name.clone()],
@@ -202,6 +210,9 @@ fn add_quotas(
     };
     *plan = with_quotas;
     plan.base = inventory.generation;
+    plan.impact.extend(
+        (!pending.is_empty()).then(|| format!("this also applies the other pending changes of {name}")),
+    );
     plan.impact.extend(edited.lines.iter().map(|line| format!("{line}, and from now on in {name}")));
     InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(plan) }
 }

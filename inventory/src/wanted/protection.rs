@@ -1,7 +1,13 @@
-//! Decides whether the keys of a namespace need a password.
+//! Finds the pairs that reach the keys of a namespace, and whether these keys need a password.
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::Pair;
+
+/// Returns whether the namespace is one of the pair's databases 1 to 15.
+pub(crate) fn has_database(pair: &Pair, namespace: &Namespace) -> bool {
+    namespace.as_str().starts_with(pair.namespace.as_str())
+        && pair.other_databases().any(|it| it == *namespace)
+}
 
 /// Returns whether every pair on a TCP port that reaches the keys has a password. If no pair names the
 /// namespace, the Redis pairs that have it as a database reach it.
@@ -9,7 +15,7 @@ pub(crate) fn is_protected<'p>(pairs: impl Iterator<Item = &'p Pair>, namespace:
     let (mut reaching, others): (Vec<_>, Vec<_>) =
         pairs.filter(|pair| !pair.is_on_socket()).partition(|pair| pair.namespace == *namespace);
     if reaching.is_empty() {
-        reaching.extend(others.into_iter().filter(|pair| pair.other_databases().any(|it| it == *namespace)));
+        reaching.extend(others.into_iter().filter(|pair| has_database(pair, namespace)));
     }
     !reaching.is_empty() && reaching.iter().all(|pair| pair.password_sha256.is_some())
 }

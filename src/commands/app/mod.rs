@@ -313,7 +313,7 @@ pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Resul
             app: app.clone(),
             hosts: named.iter().map(|host| new.address(host)).gather(),
             listen: args.listen,
-            protocol: args.memcached.then_some(Protocol::Memcache),
+            protocol: if args.memcached { Protocol::Memcache } else { Protocol::Redis },
             emulate: args.sentinel.clone(),
             password,
             needs_tls: (args.tls || args.password).then_some(args.tls),

@@ -45,6 +45,11 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     let name = name_of(&app.namespace);
     plan.impact
         .push(format!("{name} loses its connections; its keys stay in the namespace {}", app.namespace));
+    let own = app.pairs(&inventory);
+    let others = app.all_pairs(&inventory).into_iter().filter(|pair| !own.contains(pair));
+    plan.impact.extend(others.map(|(id, pair)| {
+        format!("also closes {} of slave {id}, which only register pair can restore", pair.listen)
+    }));
     plan.undo = undo_line(&inventory, &app);
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await

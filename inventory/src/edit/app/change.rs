@@ -88,8 +88,8 @@ pub fn modify_app(
             continue;
         }
         // The edit of a sibling, or an earlier run with the same file, has already changed this pair.
-        if !after.slaves[&id].pairs.contains(pair) || (password.is_some() && pair.password_sha256 == password)
-        {
+        let is_rotating = old == OldPassword::Keep && pair.password_sha256 == password;
+        if !after.slaves[&id].pairs.contains(pair) || is_rotating {
             continue;
         }
         let request = ModifyPair {

@@ -14,6 +14,7 @@ use crate::edit::slave::{RegisterSlave, register_slave};
 use crate::edit::{EditError, EditOutcome, UuidSource, check_listen};
 use crate::facts::observed::ObservedState;
 use crate::wanted::model::Inventory;
+use crate::wanted::protection::has_database;
 
 /// The arguments of `register app`. An option that is not given takes its value from the application's
 /// present pairs.
@@ -25,8 +26,8 @@ pub struct RegisterApp {
     pub hosts: BTreeSet<HostAddress>,
     /// The address of the pairs. A new application gets a free port on 127.0.0.1 by default.
     pub listen: Option<SocketAddr>,
-    /// A new application speaks Redis by default.
-    pub protocol: Option<Protocol>,
+    /// The protocol of the pairs.
+    pub protocol: Protocol,
     /// The kind of Redis deployment that the pairs present.
     pub emulate: Option<Emulation>,
     /// The password that the operator asks for.
@@ -136,7 +137,7 @@ fn new_pair(
         check_same_service(request, id, first)?;
         return Ok(Pair { listen: listen.unwrap_or_else(|| first.listen.clone()), ..first.clone() });
     }
-    let protocol = request.protocol.unwrap_or(Protocol::Redis);
+    let protocol = request.protocol;
     let free = || free_address(inventory, observed, &request.hosts, protocol).to_string();
     let pair = Pair {
         password_sha256: match request.password {
@@ -157,6 +158,12 @@ fn new_pair(
 fn check_same_service(request: &RegisterApp, id: SlaveId, first: &Pair) -> Result<(), EditError> {
     let (app, modify_pair) = (&request.app, format!("modify pair --id {id} --listen {}", first.listen));
     let (difference, modify) = match (request.password, first.password_sha256) {
+        _ if request.protocol != first.protocol => {
+            let advice =
+                if first.protocol == Protocol::Redis { "omit --memcached" } else { "add --memcached" };
+            let advice = format!("{advice}, or add a pair for the other protocol: help register pair");
+            (format!("current protocol: {}", first.protocol.name()), advice)
+        }
         (AppPassword::Any(_) | AppPassword::Given(_), None) => {
             ("currently: no password".into(), app.modify_command() + " --password")
         }
@@ -165,9 +172,6 @@ fn check_same_service(request: &RegisterApp, id: SlaveId, first: &Pair) -> Resul
         }
         (AppPassword::Declined, Some(_)) => {
             ("currently: a password".into(), modify_pair + " --reset password")
-        }
-        _ if request.protocol.is_some_and(|protocol| protocol != first.protocol) => {
-            (format!("current protocol: {}", first.protocol.name()), "help register pair".into())
         }
         _ if request.emulate.is_some() && request.emulate != first.emulate => {
             let current = first.emulate.as_ref().map_or("none".into(), Emulation::to_string);
@@ -191,7 +195,7 @@ pub(crate) fn check_own_keys(
     new: &Pair,
 ) -> Result<(), EditError> {
     let mut both_ways = inventory.pairs_of(cluster).flat_map(|other| [(other, new), (new, other)]);
-    match both_ways.find(|(owner, user)| owner.other_databases().any(|name| name == user.namespace)) {
+    match both_ways.find(|(owner, user)| has_database(owner, &user.namespace)) {
         Some((owner, user)) => {
             Err(EditError::SharedKeys { database: user.namespace.clone(), owner: owner.namespace.clone() })
         }

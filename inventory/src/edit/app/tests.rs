@@ -32,7 +32,7 @@ fn request([name, hosts, password, listen]: [&str; 4]) -> RegisterApp {
         app: app(name),
         hosts: hosts.split(' ').map(|host| host.parse().unwrap()).collect(),
         listen: listen.parse().ok(),
-        protocol: None,
+        protocol: Protocol::Redis,
         emulate: None,
         password: hash(password).map_or(AppPassword::Declined, AppPassword::Any),
         needs_tls: hash(password).map(|_| true),
@@ -79,24 +79,26 @@ fn applications_share_slaves_and_each_has_one_free_port_and_one_password() {
 }
 
 #[test]
-fn only_a_new_redis_application_gets_a_password_unasked() {
+fn only_a_new_redis_application_gets_a_password_by_default() {
     let shop = edit(&cluster(), usual("shop", "a")).unwrap();
     assert_eq!(passwords(&shop, "shop"), [[hash("generated"), None]]);
     assert!(app("shop").pairs(&shop).iter().all(|(id, pair)| shop.allows_no_tls(*id, pair)));
     let open = register(&cluster(), ["blog", "a", "", ""]).unwrap();
     assert_eq!(passwords(&edit(&open, usual("blog", "b")).unwrap(), "blog"), [[None, None]; 2]);
-    let wiki = edit(&cluster(), RegisterApp { protocol: Some(Protocol::Memcache), ..usual("wiki", "a") });
-    let grown = edit(&wiki.unwrap(), usual("wiki", "b")).unwrap();
+    let memcached = |host| RegisterApp { protocol: Protocol::Memcache, ..usual("wiki", host) };
+    let wiki = edit(&cluster(), memcached("a")).unwrap();
+    assert!(matches!(edit(&wiki, usual("wiki", "b")), Err(EditError::Different { .. })));
+    let grown = edit(&wiki, memcached("b")).unwrap();
     let pair = Pair::new("127.0.0.1:11212", Protocol::Memcache, app("wiki").namespace);
     assert_eq!(app("wiki").pairs(&grown), [(SlaveId(0), &pair), (SlaveId(1), &pair)]);
 }
 
 #[test]
 fn a_later_host_neither_opens_nor_changes_the_keys_of_a_protected_application() {
-    for protocol in Protocol::ALL {
-        let first = RegisterApp { protocol: Some(protocol.to_owned()), ..request(["pages", "a", "one", ""]) };
+    for protocol in [Protocol::Redis, Protocol::Memcache] {
+        let first = RegisterApp { protocol, ..request(["pages", "a", "one", ""]) };
         let before = edit(&cluster(), first).unwrap();
-        let with = |password| edit(&before, RegisterApp { password, ..usual("pages", "b") });
+        let with = |password| edit(&before, RegisterApp { password, protocol, ..usual("pages", "b") });
         for password in [AppPassword::Declined, AppPassword::Given(hash("two").unwrap())] {
             assert!(matches!(with(password), Err(EditError::Different { .. })), "{password:?}");
         }
@@ -178,6 +180,10 @@ fn a_rotation_covers_siblings_and_later_hosts_and_no_other_application() {
         assert!(modify_app(&grown, &app("shop"), hash("three"), OldPassword::Keep).is_err());
         let ended = modify_app(&grown, &app("shop"), None, OldPassword::Drop).unwrap().inventory;
         assert_eq!(passwords(&ended, "shop"), [[hash("two"), None]; 3]);
+        assert_eq!(
+            modify_app(&grown, &app("shop"), hash("two"), OldPassword::Drop).unwrap().inventory,
+            ended
+        );
         assert_eq!(passwords(&ended, "blog"), [[hash("other"), None]]);
     }
 }
