@@ -53,11 +53,11 @@ fn the_example_is_fully_registered_and_applying_its_description_changes_nothing(
     let inventory = matched(&Inventory::empty(), EXAMPLE).outcome.inventory;
     assert_eq!((inventory.hosts.len(), inventory.slaves.len()), (5, 2));
     assert!(!matched(&inventory, EXAMPLE).outcome.is_changed);
-    let text = described(&inventory);
+    let text = described(&inventory).replace("DKC_APP_", "");
     assert!(text.contains("memory_bytes: 4GiB") && text.contains("password: true"), "{text}");
     assert!(!text.contains("sha256") && !text.contains("uuid"), "{text}");
     assert!(!matched(&inventory, &text).outcome.is_changed, "{text}");
-    assert_eq!(described(&matched(&Inventory::empty(), &text).outcome.inventory), text);
+    assert_eq!(described(&matched(&Inventory::empty(), &text).outcome.inventory), described(&inventory));
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn neither_an_old_description_nor_an_undo_brings_back_the_old_name_of_a_namespac
     after.record_move(&c0, &moved);
     let pairs = Vec::from_iter(after.pairs_of(&c0).map(|pair| (pair.namespace.as_str(), pair.atomic)));
     assert_eq!(pairs, [("big", true), ("big-1", false)]);
-    assert!(!described(&after).contains("app"), "{}", described(&after));
+    assert!(!described(&after).contains("{app}"), "{}", described(&after));
     assert!(
         !matched(&after, text).outcome.is_changed && !matched(&after, &described(&after)).outcome.is_changed
     );

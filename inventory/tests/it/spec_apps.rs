@@ -52,7 +52,7 @@ fn the_urls_follow_from_the_description_whatever_its_history() {
         format!("{WISH}  api: {{hosts: web2, password: no}}\n").replace("web2], quota", "web2, web3], quota");
     let (grown, rebuilt) = (applied(&first, &later), applied(&Inventory::empty(), &later));
     assert_eq!(pairs(&grown, "{shop}"), [&shop[..], &shop[..1]].concat());
-    let text = described(&grown);
+    let text = described(&grown).replace("DKC_APP_", "");
     for name in ["{shop}", "wiki", "{jobs}", "{api}"] {
         assert_eq!(pairs(&rebuilt, name), pairs(&grown, name));
         assert_eq!(pairs(&applied(&Inventory::empty(), &text), name), pairs(&grown, name));
@@ -84,7 +84,7 @@ fn a_password_changes_only_if_its_source_has_a_new_one() {
 }
 
 #[test]
-fn a_description_neither_moves_an_application_nor_hides_its_keys_unasked() {
+fn a_description_neither_moves_an_application_nor_hides_its_keys_by_omission() {
     let of = |entry: &str| {
         format!("cluster: c0\nservers: [a]\napps:\n  pages: {{hosts: b, password: no, {entry}}}\n")
     };
@@ -129,6 +129,35 @@ fn a_pair_that_is_added_beside_equal_ones_gets_their_password() {
     assert_eq!(
         pairs(&after.outcome.inventory, "app"),
         [pairs(&before, "app"), pairs(&before, "app")].concat()
+    );
+}
+
+#[test]
+fn a_printed_description_has_a_variable_for_each_password_and_rebuilds_pairs_that_share_keys() {
+    let pair = |port: u16, name: &str| {
+        format!("{{protocol: redis, listen: {port}, namespace: {name}, password: yes}}")
+    };
+    let pairs = [pair(1, "my-app"), pair(2, "my_app"), pair(3, "site"), pair(4, "site-1")].join(", ");
+    let text = format!("cluster: c0\nservers: [a]\nslaves: [{{host: b, pairs: [{pairs}]}}]");
+    let printed = described(&applied(&Inventory::empty(), &text));
+    let rebuilt = applied(&Inventory::empty(), &printed);
+    assert_ne!(
+        self::pairs(&rebuilt, "my-app")[0].password_sha256,
+        self::pairs(&rebuilt, "my_app")[0].password_sha256
+    );
+    assert_eq!(described(&rebuilt), printed);
+}
+
+#[test]
+fn hosts_with_different_passwords_do_not_get_the_first_one_by_omission() {
+    let mut before = applied(&Inventory::empty(), WISH);
+    let mut own = before.slaves.values_mut().flat_map(|slave| &mut slave.pairs);
+    own.rfind(|pair| pair.namespace.as_str() == "{shop}").unwrap().password_sha256 =
+        Some(PasswordHash::of(b"2"));
+    assert!(refusal(&before, &WISH.replace("SHOP_PASSWORD", "UNSET")).contains("different passwords"));
+    assert_eq!(
+        pairs(&applied(&before, WISH), "{shop}")[1].password_sha256,
+        Some(PasswordHash::of(b"SHOP_PASSWORD"))
     );
 }
 

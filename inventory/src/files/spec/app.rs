@@ -1,7 +1,7 @@
 //! Defines an application in a cluster's description, and derives its pair.
 //!
 //! *Invariant:* the pair follows from the description and its passwords alone, so that a cluster that is
-//! rebuilt from it has the same URLs. A description that would change an existing URL unasked is refused.
+//! rebuilt from it has the same URLs. A description that would change an existing URL by omission is refused.
 
 use std::path::PathBuf;
 
@@ -164,6 +164,12 @@ impl AppSpec {
                 return Err(refuse(format!("to keep its URL, it needs listen: \"{}\"", first.listen)));
             }
             Some(first) => pair.atomic = first.atomic,
+        }
+        let differs = |own: &&Pair| own.password_sha256 != present[0].password_sha256;
+        if self.has_password() && self.digest.is_none() && present.iter().any(differs) {
+            return Err(refuse(
+                "its hosts have different passwords, so it needs one from a variable or a file".into(),
+            ));
         }
         let protected = present.first().filter(|own| own.password_sha256.is_some());
         // During a change of the password, the source may still have the old one.

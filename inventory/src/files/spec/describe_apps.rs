@@ -1,12 +1,13 @@
 //! Finds the applications that a description can list under `apps`, for `show cluster --spec`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace};
 use dkc_base::units::Unit;
 use dkc_cluster::config::{Emulation, Pair, Protocol};
 
 use crate::wanted::model::Inventory;
+use crate::wanted::protection::has_database;
 use crate::wording::document::Document;
 
 /// A namespace whose pairs are all equal, and have only the options that an application has.
@@ -14,6 +15,8 @@ pub(super) struct DescribedApp<'i> {
     pub name: &'i str,
     pub pair: &'i Pair,
     hosts: Vec<&'i HostAddress>,
+    /// The variable with its password. It is specific, because `apply` uses whatever value it has.
+    variable: String,
 }
 
 /// Returns the applications among the pairs of these slaves. All other pairs stay under `slaves`.
@@ -25,14 +28,33 @@ pub(super) fn applications<'i>(slaves: &'i [(HostAddress, &'i [Pair])]) -> Vec<D
         by_name.entry(name).or_default().push((host, pair));
     }
     let is_only_slave = |host: &HostAddress| slaves.iter().filter(|(other, _)| other == host).count() == 1;
+    let mut distinct = Vec::from_iter(by_name.values().flatten().map(|(_, pair)| *pair));
+    distinct.dedup_by_key(|pair| (&pair.namespace, pair.protocol));
+    // `apply` refuses a new application that shares a Redis database with another pair.
+    let shares_keys = |pair: &Pair| {
+        distinct
+            .iter()
+            .any(|other| has_database(other, &pair.namespace) || has_database(pair, &other.namespace))
+    };
+    let mut variables = BTreeSet::new();
+    let mut variable_for = |name: &str| {
+        let name = name.to_ascii_uppercase().replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+        let mut variable = format!("DKC_APP_{name}_PASSWORD");
+        while !variables.insert(variable.clone()) {
+            variable += "_";
+        }
+        variable
+    };
     let described = |(name, pairs): (&'i str, Vec<(&'i HostAddress, &'i Pair)>)| {
         let pair = pairs.first()?.1;
         let is_regular = name != Namespace::default().as_str()
             && !name.contains(['{', '}'])
             && format!("{{{name}}}").parse::<Namespace>().is_ok()
             && has_only_app_options(pair)
+            && !shares_keys(pair)
             && pairs.iter().all(|(host, other)| *other == pair && is_only_slave(host));
-        is_regular.then(|| DescribedApp { name, pair, hosts: pairs.iter().map(|(host, _)| *host).collect() })
+        let hosts = pairs.iter().map(|(host, _)| *host).collect();
+        is_regular.then(|| DescribedApp { name, pair, hosts, variable: variable_for(name) })
     };
     by_name.into_iter().filter_map(described).collect()
 }
@@ -56,8 +78,7 @@ impl DescribedApp<'_> {
     pub(super) fn fields(&self, inventory: &Inventory, cluster: &ClusterName) -> Vec<(String, Document)> {
         let (pair, text) = (self.pair, |text: &str| Document::from(text.to_owned()));
         let is_redis = pair.protocol == Protocol::Redis;
-        let variable = self.name.to_ascii_uppercase().replace(|it: char| !it.is_ascii_alphanumeric(), "_");
-        let password = Document::Map(vec![("env".into(), format!("{variable}_PASSWORD").into())]);
+        let password = Document::Map(vec![("env".into(), text(&self.variable))]);
         let parameters = inventory.parameters_of(&inventory.clusters[cluster]).unwrap_or_default();
         let quota = inventory.quotas_of(cluster).remove(&pair.namespace);
         let sentinel =
