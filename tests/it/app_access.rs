@@ -39,8 +39,8 @@ fn a_new_redis_application_has_a_password_unless_it_is_declined() {
     let first = register("shop", &shop, "--quota 64MiB");
     let (password, mut client) = (first["password"].as_str().expect("a password"), Client::to(&shop));
     assert_eq!(first["url"], format!("redis://default:{password}@127.0.0.1:{shop}"));
-    assert!(last(&mut client, "get card").starts_with("NOAUTH"));
-    assert!(last(&mut client, &format!("auth {password}; config get maxmemory")).contains("67108864"));
+    assert!(last(&mut client, "get card").starts_with("-NOAUTH"));
+    assert!(last(&mut client, &format!("auth {password} ; config get maxmemory")).contains("67108864"));
     loopback.ok("deploy --dry-run --exit-code");
     loopback.dkc("register app shop --on 127.0.0.1 --no-password --yes").exits(4).says("a password");
 
@@ -51,7 +51,7 @@ fn a_new_redis_application_has_a_password_unless_it_is_declined() {
         [&"passed".into(), &"main".into(), &Value::Null]
     );
     let master =
-        last(&mut Client::to(&jobs), &format!("auth {PASSWORD}; sentinel get-master-addr-by-name main"));
+        last(&mut Client::to(&jobs), &format!("auth {PASSWORD} ; sentinel get-master-addr-by-name main"));
     assert!(master.contains(&jobs), "{master}");
     for _ in 0..2 {
         connection(&loopback, &format!("modify app shop --password-file {file} --keep-old-password"));
@@ -117,6 +117,7 @@ fn a_new_unix_socket_admits_only_a_named_group() {
         std::fs::metadata(&path).map(|file| (file.mode() & 0o777, file.gid())).expect("the socket")
     };
     loopback.dkc(&format!("register {pair} --namespace app")).ok().says("only the slave's user");
+    loopback.ok("--yes -c 'deploy; restart slave --id 0'");
     let (mode, own_group) = deployed();
     assert_eq!(mode, 0o600);
     loopback.ok(&format!("modify {pair} --socket-group no-such-group"));

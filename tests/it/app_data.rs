@@ -23,7 +23,7 @@ fn usage_counts_every_key_of_a_spread_namespace_once_while_a_server_is_down() {
         let (prefix, seconds) = [("user:", 0), ("cart:", 600), ("cart:", 0)][number as usize % 3];
         format!("set {prefix}{number:05}:x 0 {seconds} 2 noreply\r\nab\r\n")
     };
-    let writes = String::from_iter((0..3000).map(set)) + "set counter 0 0 1\r\n7\r\n";
+    let writes = String::from_iter((0..3000).map(set)) + "set counter 0 0 1\r\n7\r\nquit\r\n";
     assert!(crate::support::exchange(port, &writes).contains("STORED"));
     loopback.kill_node("c0-0");
     let rows = usage(&loopback, "-n c0");
@@ -46,7 +46,7 @@ fn an_application_is_measured_and_copied_with_its_databases_and_functions() {
     let mut client = Client::to(&live);
     last(
         &mut client,
-        "set user:1 Ann; set jobs:1 mail; select 3; set user:2 Bob ex 900; select 15; hset cart:1 tea 2",
+        "set user:1 Ann ; set jobs:1 mail ; select 3 ; set user:2 Bob ex 900 ; select 15 ; hset cart:1 tea 2",
     );
     last(&mut client, "select 0");
     let fill = "for i = 1, 30000 do redis.call('rpush', KEYS[1], i) end";
@@ -66,7 +66,7 @@ fn an_application_is_measured_and_copied_with_its_databases_and_functions() {
         "register app test -n c1 --on 127.0.0.1 --listen {staging} --spread --no-password --yes"
     ));
     let mut copy = Client::to(&staging);
-    last(&mut copy, "select 7; set stale yes");
+    last(&mut copy, "select 7 ; set stale yes");
     let migrate = "data migrate -n c1 --namespace test --from c0/shop --without jobs:";
     loopback.dkc(&format!("{migrate} --dry-run")).ok().says("would copy 2 keys of database 0");
     loopback.dkc(&format!("{migrate} --yes")).exits(5).says("test-7 has 1 key");
@@ -76,12 +76,30 @@ fn an_application_is_measured_and_copied_with_its_databases_and_functions() {
         counts(&usage(&loopback, "test")),
         json!([[0, "log:", 1], [0, "user:", 1], [3, "user:", 1], [15, "cart:", 1]])
     );
-    assert_eq!(["select 0; llen log:all", "fcall seven 0"].map(|line| last(&mut copy, line)), ["30000", "7"]);
-    assert!((1..=900).contains(&last(&mut copy, "select 3; ttl user:2").parse::<i64>().unwrap()));
+    assert_eq!(
+        ["select 0 ; llen log:all", "fcall seven 0"].map(|line| last(&mut copy, line)),
+        ["30000", "7"]
+    );
+    assert!((1..=900).contains(&last(&mut copy, "select 3 ; ttl user:2").parse::<i64>().unwrap()));
     loopback.dkc("data test user list").ok().never_says("web");
     loopback
         .dkc("data migrate -n c0 --namespace {shop}-3 --from c0/shop --confirm c0")
         .says("a part of its source");
     loopback.dkc("data migrate -n c1 --namespace test --from c0/shpo --confirm c1").says("has no keys");
     assert_eq!([last(&mut client, "dbsize"), last(&mut copy, "dbsize")], ["3", "1"]);
+}
+
+#[test]
+fn a_copy_touches_neither_another_application_nor_the_primary_of_its_source() {
+    let loopback = Loopback::running(1);
+    for name in ["site", "site-2", "old"] {
+        let register = format!("register app {name} --on 127.0.0.1 --memcached --listen {}", free_port());
+        loopback.ok(&format!("--yes -c '{register}; data --namespace {name} set own:key {name}'"));
+    }
+    assert_eq!(counts(&usage(&loopback, "site")), json!([[0, "own:", 1]]));
+    loopback.ok("data migrate --namespace site --from c0/old --confirm c0");
+    loopback.dkc("data --namespace site print own:key").ok().says("old");
+    loopback.dkc("data --namespace site-2 print own:key").ok().says("site-2");
+    loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", free_port()));
+    loopback.dkc("data migrate -n c0 --namespace site --from c1 --confirm c0").says("a part of its source");
 }

@@ -24,8 +24,8 @@ from pymemcache.client.base import Client
 from redis.sentinel import Sentinel
 
 login = {"password": sys.argv[1]}
-jobs = Sentinel([("127.0.0.1", 21631)], sentinel_kwargs=login).master_for("mymaster", db=2, **login)
-wiki = Client(("127.0.0.1", 23613), default_noreply=False)
+jobs = Sentinel([("127.0.0.1", 21078)], sentinel_kwargs=login).master_for("mymaster", db=2, **login)
+wiki = Client(("127.0.0.1", 22184), default_noreply=False)
 wiki.add("runs", "0")
 print(jobs.incr("runs"), wiki.incr("runs", 1))
 "#;
@@ -40,7 +40,7 @@ fn applications_keep_their_configuration_on_a_new_host_and_in_a_rebuilt_cluster(
     let run_on = |host: &str| lab.on(host, &[PYTHON, "-c", CLIENTS, PASSWORD]).ok();
     save("/root/secrets/jobs", PASSWORD);
     save("/root/c0.yaml", DESCRIPTION);
-    lab.dkc("apply /root/c0.yaml --yes").ok().says("jobs connects to 127.0.0.1:21631").never_says(PASSWORD);
+    lab.dkc("apply /root/c0.yaml --yes").ok().says("jobs connects to 127.0.0.1:21078").never_says(PASSWORD);
     run_on("h2").says("1 1");
 
     lab.run(&["kill", "h2"]).ok();

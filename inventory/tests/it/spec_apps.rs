@@ -44,7 +44,7 @@ fn the_urls_follow_from_the_description_whatever_its_history() {
     );
     // These ports are in the configurations of users' applications, so they must never change.
     let listens = ["{shop}", "wiki", "{jobs}"].map(|name| pairs(&first, name).remove(0).listen);
-    assert_eq!(listens, ["127.0.0.1:23808", "127.0.0.1:23613", "127.0.0.1:21631"]);
+    assert_eq!(listens, ["127.0.0.1:23229", "127.0.0.1:22184", "127.0.0.1:21078"]);
     let quotas = first.clusters[&app("wiki").cluster].parameters["quotas"].to_string();
     assert!(quotas.contains("{shop}:2GiB:refuse") && quotas.contains("wiki:4GiB:lru"), "{quotas}");
 

@@ -12,7 +12,7 @@ use dkc_archive::libraries::Libraries;
 use dkc_archive::migrate::{
     self, DatabaseToMigrate, MigrateError, Options, Preview, Report, Shell, SourceUrl,
 };
-use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest};
@@ -582,7 +582,8 @@ fn show_dry_run(session: &Session, cluster: &ClusterName, preview: &Preview) -> 
 }
 
 /// Refuses a standby or a fenced cluster. A server that does not know the question belongs to neither.
-async fn check_accepts_writes(server: &mut Server) -> Result<(), CommandError> {
+/// Returns the cluster's standby, if it has one.
+async fn check_accepts_writes(server: &mut Server) -> Result<Option<ClusterId>, CommandError> {
     let reply = server.request_unchecked(&FeedRequest::Role.to_control(), REQUEST_TIMEOUT).await;
     let cluster = &server.cluster;
     let reply = reply.map_err(|error| {
@@ -595,7 +596,8 @@ async fn check_accepts_writes(server: &mut Server) -> Result<(), CommandError> {
             format!("{cluster} is a standby or fenced, and accepts no writes"),
         )
         .next(format!("migrate into its primary, which standby status -n {cluster} shows"))),
-        _ => Ok(()),
+        FeedReply::Role(view) => Ok(view.partner),
+        _ => Ok(None),
     }
 }
 

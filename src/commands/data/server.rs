@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_archive::twins::Moves;
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::config::{DATABASES, Protocol};
 use dkc_cluster::control::{Cause, ControlReply, ControlRequest, DataRequest, VERSION_WORD, layout_record};
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -136,12 +137,23 @@ impl Server {
         }
     }
 
+    /// Returns the namespace's Redis databases, beginning with itself. It has no others if only memcached
+    /// pairs serve it, or if its name is too long for their suffix.
+    pub(crate) fn databases(&self, inventory: &Inventory) -> Vec<Namespace> {
+        let pairs = || inventory.pairs_of(&self.cluster).filter(|pair| pair.namespace == self.namespace);
+        let is_memcached =
+            pairs().next().is_some() && pairs().all(|pair| pair.protocol == Protocol::Memcache);
+        let numbers = 0..if is_memcached { 1 } else { DATABASES };
+        numbers.map_while(|number| self.namespace.database(number).ok()).collect()
+    }
+
     /// Returns the number, the namespace and the size of each Redis database that has keys.
-    pub(crate) async fn filled_databases(&mut self) -> Result<Vec<(u32, Namespace, Size)>, CommandError> {
+    pub(crate) async fn filled_databases(
+        &mut self,
+        inventory: &Inventory,
+    ) -> Result<Vec<(u32, Namespace, Size)>, CommandError> {
         let mut filled = Vec::new();
-        for number in 0..dkc_cluster::config::DATABASES {
-            // A name that is too long for the suffix has no other databases.
-            let Ok(namespace) = self.namespace.database(number) else { break };
+        for (number, namespace) in (0..).zip(self.databases(inventory)) {
             match self.request(DataRequest::Count { namespace: namespace.clone() }).await? {
                 Reply::Count { records: 0, .. } => {}
                 Reply::Count { records, bytes } => {

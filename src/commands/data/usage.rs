@@ -62,7 +62,7 @@ struct Row {
 
 pub(super) async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {
     server.follow_twin(session).await?;
-    let databases = server.filled_databases().await?;
+    let databases = server.filled_databases(&session.inventory()?).await?;
     let mut leaders = Leaders::new(session, server).await?;
     let mut listing = Listing::new(&["database", "prefix", "keys", "size", "no expiry", "largest key"]);
     for (number, namespace, _) in databases {

@@ -244,7 +244,7 @@ mod tests {
         standby status; data watch
         plan list; tls show; token list; userdata --token f; logs; symbolize; data print k; data attr k; data history k
         data sub list k; data queue length q; data queue dump q; data keyqueue length q; data keyqueue dump q; data cas get k
-        data keys; data count; data export; backup list; backup show b; backup verify b; backup schedule list; backup key f
+        data keys; data count; data usage; data export; backup list; backup show b; backup verify b; backup schedule list; backup key f
         pull h f d; use cluster c0; use none; set; audit list; audit verify; lock show; explain; completion bash; help; quit
         data user list; events; data locate k; data run get k; use namespace n";
 

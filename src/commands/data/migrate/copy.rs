@@ -7,14 +7,14 @@
 use std::time::Duration;
 
 use dkc_archive::growth::GrowthMeter;
-use dkc_archive::live::quota_bytes;
+use dkc_archive::live::{execution, quota_bytes};
 use dkc_archive::migrate::DatabaseToMigrate;
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::config::DATABASES;
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, ExportedRecord, ImportGuard};
+use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, ImportGuard};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::forecast::Growth;
-use dkc_kv::{Command, Write};
+use dkc_kv::codec::decode_reply;
+use dkc_kv::{Command, Reply, Write};
 use dkc_platform::clock;
 use dkc_resp::settings::LIBRARIES;
 
@@ -86,9 +86,12 @@ pub(super) async fn run(
     let mut origin = Server::find(session, source.cluster.clone(), source.namespace.clone()).await?;
     origin.follow_twin(session).await?;
     target.follow_twin(session).await?;
-    check_accepts_writes(target).await?;
-    let databases = databases(&origin, target)?;
-    let filled = origin.filled_databases().await?;
+    let (inventory, partner) = (session.inventory()?, check_accepts_writes(target).await?);
+    // A standby repeats every deletion of its primary.
+    let is_same_store =
+        origin.cluster == target.cluster || partner == Some(inventory.clusters[&origin.cluster].id);
+    let databases = databases(&inventory, &origin, target, is_same_store)?;
+    let filled = origin.filled_databases(&inventory).await?;
     if filled.is_empty() {
         let message = format!("namespace {} of {} has no keys", origin.namespace, origin.cluster);
         return Err(CommandError::unchanged(&codes::NO_KEY, message)
@@ -96,7 +99,7 @@ pub(super) async fn run(
     }
     if let Some((number, ..)) = filled.iter().find(|(number, ..)| *number as usize >= databases.len()) {
         return Err(refused(format!(
-            "the name {} is too long to have a database {number}",
+            "the source has keys in database {number}, which {} lacks",
             target.namespace
         )));
     }
@@ -112,8 +115,11 @@ pub(super) async fn run(
         }
         admit(session, &target.cluster, &measured, &growth, false).await?;
     }
-    let at_risk =
-        target.filled_databases().await?.into_iter().map(|(_, namespace, size)| (namespace, size.keys));
+    let at_risk = target
+        .filled_databases(&inventory)
+        .await?
+        .into_iter()
+        .map(|(_, namespace, size)| (namespace, size.keys));
     let (at_risk, cluster) = (Vec::from_iter(at_risk), target.cluster.clone());
     if !at_risk.is_empty() {
         session.ui.warn(&format!(
@@ -134,9 +140,7 @@ pub(super) async fn run(
         let advance = |copied| progress.advance("copy", copied, &numbers::count(copied, "key"));
         let outcome = async {
             for (namespace, _) in at_risk {
-                target
-                    .request(DataRequest::Command(Command::Write(Write::Flush { namespace, after_ms: 0 })))
-                    .await?;
+                empty(target, namespace).await?;
             }
             let copied = copy_keys(session, snapshot, target, (&source, &databases), &advance).await?;
             copy_functions(session, snapshot.records(&settings).await?, target, replaces_functions).await?;
@@ -165,23 +169,27 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Pairs the databases. Refuses a target that shares one with the source.
-fn databases(origin: &Server, target: &Server) -> Result<Vec<Database>, CommandError> {
-    let database = |number| {
-        Some(Database {
-            number,
-            from: origin.namespace.database(number).ok()?,
-            to: target.namespace.database(number).ok()?,
-        })
-    };
-    let all = Vec::from_iter((0..DATABASES).map_while(database));
-    match all.iter().find(|own| origin.cluster == target.cluster && all.iter().any(|it| it.from == own.to)) {
-        Some(Database { to, .. }) => {
-            Err(refused(format!("the copy would overwrite {to}, which is a part of its source"))
-                .next("help data migrate"))
-        }
-        None => Ok(all),
+/// Pairs the databases. Refuses a target that shares one with the source, or with another application.
+fn databases(
+    inventory: &Inventory,
+    origin: &Server,
+    target: &Server,
+    is_same_store: bool,
+) -> Result<Vec<Database>, CommandError> {
+    let (sources, targets) = (origin.databases(inventory), target.databases(inventory));
+    let is_served =
+        |name: &Namespace| inventory.pairs_of(&target.cluster).any(|pair| pair.namespace == *name);
+    for to in &targets {
+        let owner = match () {
+            () if is_same_store && sources.contains(to) => "a part of its source",
+            () if is_served(to) && !is_served(&target.namespace) => "another application",
+            () => continue,
+        };
+        return Err(
+            refused(format!("the copy would overwrite {to}, which is {owner}")).next("help data migrate")
+        );
     }
+    Ok((0..).zip(sources).zip(targets).map(|((number, from), to)| Database { number, from, to }).collect())
 }
 
 /// Returns whether the source fits without measuring it, which reads every key.
@@ -221,6 +229,18 @@ async fn measure(
         measured.extend(Some(size).filter(|size| size.keys > 0));
     }
     Ok((measured, meter.growth()))
+}
+
+async fn empty(target: &mut Server, namespace: Namespace) -> Result<(), CommandError> {
+    let request = execution([Command::Write(Write::Flush { namespace, after_ms: 0 })].into_iter());
+    let ControlReply::Executed(mut replies) = target.request_control(&request, PAGE_TIMEOUT).await? else {
+        return Err(CommandError::bug("unexpected reply to a flush"));
+    };
+    let reply = replies.pop().transpose().map_err(refused)?;
+    match reply.and_then(|reply| decode_reply(&reply.to_bytes().ok()?.into()).ok()) {
+        Some(Reply::Done) => Ok(()),
+        other => Err(refused(format!("the target's keys were not deleted: {other:?}"))),
+    }
 }
 
 /// Returns the number of keys that it has stored.
