@@ -90,10 +90,10 @@ pub struct Args {
     /// inventory, then the places that the clusters remember)
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
     pub from: Option<BackupLocation>,
-    /// Only this namespace, with its users and functions
+    /// Only this namespace, with its Redis databases, users and functions
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
-    /// Only this Redis database of the namespace; needed if the backup has several
+    /// Only this Redis database of the namespace (default: all, or 0 with --key or --prefix)
     #[arg(long, value_name = "NUMBER", requires = "namespace")]
     #[arg(value_parser = clap::value_parser!(u32).range(..i64::from(dkc_cluster::config::DATABASES)))]
     pub database: Option<u32>,
@@ -200,12 +200,10 @@ async fn restore(session: &mut Session, args: Args, moves: Moves) -> Result<(), 
     let Args {
         of, servers, backup, from, namespace, database, prefix, key, shape, new_hosts: options, ..
     } = args;
-    let selection = Selection { namespace: namespace.as_ref(), prefixes: &prefix };
+    let has_databases = namespace.is_some() && database.is_none() && prefix.is_empty();
+    let selection = Selection { namespace: namespace.as_ref(), prefixes: &prefix, has_databases };
     let source = Source { backup: &backup, from: from.as_ref(), key: &key, selection }
         .open_following(session, moves)?;
-    if database.is_none() {
-        source.require_all_databases()?;
-    }
     let cluster = of.name;
     if !servers.is_empty() {
         let (config, parameters) = parse_config(&shape.config, &session.context().inventory)?;

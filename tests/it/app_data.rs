@@ -1,10 +1,13 @@
-//! Tests `data usage`, and the copy of an application to another cluster.
+//! Tests that `data usage`, a copy and a restore cover all of an application's Redis databases.
 
 use serde_json::{Value, json};
 
+use crate::applications::LIMIT;
 use crate::backup::client::Client;
+use crate::backup::point_in_time::Follower;
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
+use crate::support::wait_for;
 use crate::true_answers::last;
 
 fn usage(loopback: &Loopback, options: &str) -> Vec<Value> {
@@ -102,4 +105,43 @@ fn a_copy_touches_neither_another_application_nor_the_primary_of_its_source() {
     loopback.dkc("data --namespace site-2 print own:key").ok().says("site-2");
     loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", free_port()));
     loopback.dkc("data migrate -n c0 --namespace site --from c1 --confirm c0").says("a part of its source");
+}
+
+#[test]
+fn an_application_is_restored_with_all_its_databases() {
+    let (loopback, port) = (Loopback::running(1), free_port().to_string());
+    let place = loopback.stage.state().join("backups").display().to_string();
+    loopback.ok(&format!("register app shop --on 127.0.0.1 --listen {port} --no-password --yes"));
+    let follower = Follower::start(&loopback, &format!("--to {place}"));
+    let mut client = Client::to(&port);
+    last(&mut client, "select 1 ; set jobs:1 mail ; select 15 ; set cart:1 tea");
+    loopback.ok(&format!("backup create -n c0 --to {place} --name nightly --yes"));
+    last(&mut client, "select 0 ; set user:1 Ann ; select 2 ; set late:1 yes");
+    let at_latest = format!("restore -n c0 --into-live --namespace {{shop}} --from {place} --at latest");
+    wait_for("the last write", LIMIT, || {
+        loopback.dkc(&format!("{at_latest} --dry-run")).stdout.contains("{shop}-2").then_some(())
+    });
+    follower.stop();
+    let databases =
+        |name: &str| Vec::from_iter(usage(&loopback, name).iter().map(|row| row["database"].clone()));
+
+    last(&mut client, "flushall");
+    let restore =
+        format!("restore -n c0 --into-live --namespace {{shop}} --from {place} --backup nightly --yes");
+    loopback.ok(&format!("{restore} --database 15"));
+    assert_eq!(databases("shop"), [15]);
+    loopback.ok(&restore);
+    assert_eq!(databases("shop"), [1, 15]);
+    loopback.ok(&format!("{at_latest} --as-namespace before --yes"));
+    assert_eq!(databases("--namespace before"), [0, 1, 2, 15]);
+    loopback.ok(&format!("register pair --id 0 --namespace before-1 --listen 127.0.0.1:{}", free_port()));
+    loopback
+        .dkc(&format!("{at_latest} --as-namespace before --yes"))
+        .exits(4)
+        .says("the Redis databases 1, 2, 15");
+    loopback.ok(&format!(
+        "restore -n c1 --namespace {{shop}} --from {place} --backup nightly 127.0.0.1:{} --yes",
+        free_port()
+    ));
+    assert_eq!(databases("-n c1 --namespace {shop}"), [1, 15]);
 }

@@ -1,10 +1,11 @@
 //! Describes the backup that a restore reads, and the records that it selects.
 
 use dkc_base::ids::Namespace;
+use dkc_cluster::config::DATABASES;
 use serde::{Deserialize, Serialize};
 
 /// The location of a backup, and the selection of records to restore from it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restoration {
     /// The backup's directory, or its location in a bucket.
     pub directory: String,
@@ -15,6 +16,9 @@ pub struct Restoration {
     pub records: u64,
     /// The only namespace to restore. `None` restores all namespaces.
     pub namespace: Option<Namespace>,
+    /// Whether the Redis databases 1 to 15 of `namespace` are restored too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_databases: bool,
     /// The prefixes of the keys to restore. An empty list selects all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prefixes: Vec<String>,
@@ -67,12 +71,20 @@ impl LiveRestoration {
 
     /// Returns the namespace into which a namespace of the backup is restored.
     pub fn target_of(&self, namespace: &Namespace) -> Namespace {
-        match &self.as_namespace {
-            Some(other) if self.from.namespace.as_ref() == Some(namespace) => other.clone(),
-            Some(other) => other.settings(),
-            None => namespace.clone(),
+        let Some((other, own)) = self.as_namespace.as_ref().zip(self.from.namespace.as_ref()) else {
+            return namespace.clone();
+        };
+        match database_number(own, namespace) {
+            Some(number) => other.database(number).expect("the plan has checked the length of the name"),
+            None => other.settings(),
         }
     }
+}
+
+/// Returns the number that `namespace` has as a Redis database of `first`, which is database 0.
+pub fn database_number(first: &Namespace, namespace: &Namespace) -> Option<u32> {
+    let mut numbers = (0..DATABASES).take_while(|_| namespace.as_str().starts_with(first.as_str()));
+    numbers.find(|number| first.database(*number).is_ok_and(|database| database == *namespace))
 }
 
 impl Restoration {
@@ -80,5 +92,6 @@ impl Restoration {
     /// moved.
     pub(super) fn is_same(&self, other: &Restoration) -> bool {
         (&self.digest, &self.namespace, &self.prefixes) == (&other.digest, &other.namespace, &other.prefixes)
+            && self.has_databases == other.has_databases
     }
 }

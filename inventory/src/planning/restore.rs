@@ -211,8 +211,7 @@ impl Growth {
         let operation = Operation { id: String::new(), command: String::new() };
         let mut draft = Draft::new(inventory, &operation, Danger::Reversible);
         // The step never runs, and the check takes its effect from the growth.
-        let (directory, digest, records, namespace, prefixes, identity) = Default::default();
-        let restoration = Restoration { directory, digest, records, namespace, prefixes, identity };
+        let restoration = Restoration::default();
         set_only_step(&mut draft, inventory, observed, cluster, ClusterAction::Restore(restoration));
         draft.inputs.restored_bytes = self.clone();
         draft.check(inventory, observed).map(|plan| Plan { steps: Vec::new(), ..plan })

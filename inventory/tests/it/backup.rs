@@ -25,6 +25,7 @@ fn backup(stage: &Stage) -> Result<Plan, PlanRefusals> {
 
 pub fn records(digest: &str) -> Restoration {
     Restoration {
+        has_databases: false,
         directory: "/b/one".into(),
         digest: digest.into(),
         records: 5,

@@ -208,7 +208,8 @@ mod tests {
         let backup = Backup::open(&place).unwrap();
         let error = backup.check(&chunk, Selection::default()).unwrap_err().to_string();
         assert!(error.contains("line 5 cannot be restored: key \"scores\": 'NaN' is not a score"), "{error}");
-        let others = Selection { namespace: None, prefixes: &["list".into()] };
+        let prefixes = ["list".into()];
+        let others = Selection::of_prefixes(&prefixes);
         assert_eq!(backup.check(&chunk, others).unwrap().records, 2);
     }
 }

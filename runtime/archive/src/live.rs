@@ -250,7 +250,7 @@ impl<'b> Batches<'b> {
 
     fn open_next(&mut self) -> Result<bool, ArchiveError> {
         let prefixes = self.wanted.keys_and_prefixes();
-        let selection = Selection { namespace: self.wanted.from.namespace.as_ref(), prefixes: &prefixes };
+        let selection = Selection { prefixes: &prefixes, ..Selection::of(&self.wanted.from) };
         let twins = self.twins.take().map_or_else(|| BackupTwins::read(self.backup), Ok)?;
         let twins = self.twins.insert(twins.preferring(selection.namespace));
         let Some(chunk) = self.chunks.find(|chunk| twins.selects(selection, chunk)) else { return Ok(false) };
@@ -283,14 +283,7 @@ mod tests {
     }
 
     fn remains(is_undo: bool, batches: &[&[ExportedRecord]]) -> Vec<ExportedRecord> {
-        let from = Restoration {
-            directory: String::new(),
-            digest: String::new(),
-            records: 0,
-            namespace: None,
-            prefixes: Vec::new(),
-            identity: None,
-        };
+        let from = Restoration::default();
         let wanted = LiveRestoration { from, keys: Vec::new(), as_namespace: None, planned_at_ms: NOW_MS };
         let mut remains = ExpiryFilter { is_undo, is_key_empty: false };
         batches.iter().flat_map(|batch| remains.filter(batch.to_vec(), &wanted)).collect()

@@ -4,6 +4,7 @@ use std::ops::AddAssign;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ExportedRecord};
+use dkc_inventory::planning::{Restoration, database_number};
 
 use super::Chunk;
 
@@ -12,18 +13,37 @@ pub struct Selection<'s> {
     pub namespace: Option<&'s Namespace>,
     /// The key prefixes to select. An empty list selects all keys.
     pub prefixes: &'s [String],
+    /// Whether the Redis databases 1 to 15 of `namespace` are selected too.
+    pub has_databases: bool,
 }
 
-impl Selection<'_> {
+impl<'s> Selection<'s> {
+    /// Returns the selection of a restore.
+    pub fn of(from: &'s Restoration) -> Selection<'s> {
+        Selection {
+            namespace: from.namespace.as_ref(),
+            prefixes: &from.prefixes,
+            has_databases: from.has_databases,
+        }
+    }
+
+    /// Selects these prefixes in all namespaces.
+    pub fn of_prefixes(prefixes: &'s [String]) -> Selection<'s> {
+        Selection { prefixes, ..Selection::default() }
+    }
+
     /// Returns whether the chunk may contain selected records. Selecting a whole namespace includes its users
     /// and functions.
     pub fn is_in(&self, chunk: &Chunk) -> bool {
         self.has_namespace(&chunk.namespace)
     }
 
-    pub(crate) fn has_namespace(&self, namespace: &Namespace) -> bool {
-        self.namespace
-            .is_none_or(|only| only == namespace || self.prefixes.is_empty() && only.settings() == *namespace)
+    pub fn has_namespace(&self, namespace: &Namespace) -> bool {
+        self.namespace.is_none_or(|only| {
+            only == namespace
+                || (self.prefixes.is_empty() && only.settings() == *namespace)
+                || (self.has_databases && database_number(only, namespace).is_some())
+        })
     }
 
     pub fn has(&self, record: &ExportedRecord) -> bool {
@@ -125,7 +145,8 @@ mod tests {
                 "bytes": 1, "sha256": ""
             });
             let namespace = "app".parse().unwrap();
-            Selection { namespace: Some(&namespace), prefixes }.is_in(&serde_json::from_value(chunk).unwrap())
+            Selection { namespace: Some(&namespace), prefixes, has_databases: false }
+                .is_in(&serde_json::from_value(chunk).unwrap())
         };
         assert!(is_in(&[], "app") && is_in(&[], "app.settings") && !is_in(&[], "other.settings"));
         assert!(!is_in(&["u".into()], "app.settings"));
@@ -140,7 +161,7 @@ mod tests {
             let recache = Recache::default();
             let record =
                 ExportedRecord { key, content, flags: 0, expires_at_ms: None, continues: false, recache };
-            Selection { namespace: None, prefixes: &prefixes }.has(&record)
+            Selection::of_prefixes(&prefixes).has(&record)
         };
         assert!(has(&[], b"user:1"));
         assert!(has(&["user:"], b"user:1") && !has(&["user:"], b"users"));

@@ -302,7 +302,7 @@ mod tests {
         let (twins, one) = (backup(None, "{a} b"), name("b"));
         assert!(twins.check_distinct(Selection::default(), &spread()).is_err());
         assert_eq!(
-            twins.check_distinct(Selection { namespace: Some(&one), prefixes: &[] }, &spread()),
+            twins.check_distinct(Selection { namespace: Some(&one), ..Selection::default() }, &spread()),
             Ok(())
         );
     }

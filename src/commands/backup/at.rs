@@ -12,9 +12,7 @@ use dkc_cluster::feed::LAG_WARNING_MS;
 use dkc_inventory::planning::{ClusterAction, Restoration};
 use sha2::{Digest as _, Sha256};
 
-use super::{
-    DEFAULT_DIRECTORY, IdentityArgs, location, places, refuse_other_databases, windows, with_moves_of,
-};
+use super::{DEFAULT_DIRECTORY, IdentityArgs, location, places, windows, with_moves_of};
 use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
 use crate::ui::numbers;
@@ -104,12 +102,6 @@ pub(crate) fn compute(
     let local = location(session, None)?;
     let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
     let moves = &with_moves_of(session, &cluster, moves)?;
-    if let Some(wanted) = args.namespace.filter(|_| args.prefixes.is_empty() && !args.is_one_database) {
-        refuse_other_databases(wanted, |database| {
-            let mut chunks = run.bases.iter().flat_map(|(_, base)| &base.chunks);
-            chunks.any(|chunk| moves.serving(&chunk.namespace) == moves.serving(database))
-        })?;
-    }
     let mut computed = replay.on_newest_usable_base(args.namespace)?;
     if let Some(wanted) = args.namespace {
         // Only the result tells whether the namespace's twin had the data at that moment.
@@ -223,7 +215,8 @@ impl Replay<'_> {
         if !base.is_readable() {
             return Err(base.locked());
         }
-        let selection = Selection { namespace, prefixes: args.prefixes };
+        let has_databases = args.prefixes.is_empty() && !args.is_one_database;
+        let selection = Selection { namespace, prefixes: args.prefixes, has_databases };
         // The same command finds the result of its interrupted attempt under the same name.
         let inputs = hex::encode(Sha256::digest(format!("{} {at_ms} {selection:?}", base.manifest.digest())));
         let name = format!("at-{}-{}", moment::text(at_ms).replace(['-', ':'], ""), &inputs[..8]);

@@ -2,10 +2,10 @@
 //! before anything changes.
 
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::config::DATABASES;
+use dkc_base::text::join;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::planning::Restoration;
 use dkc_inventory::planning::forecast::Growth;
+use dkc_inventory::planning::{Restoration, database_number};
 use dkc_inventory::twins::MovedNamespace;
 
 use super::{
@@ -73,8 +73,11 @@ impl<'a> Source<'a> {
         let twins = BackupTwins::read(&backup)?.preferring(self.selection.namespace);
         let known = with_moves_of(session, &backup.manifest.cluster, &moves)?;
         let namespace = self.selection.namespace.map(|wanted| twins.stored_name(wanted, &known));
+        let stored = Selection { namespace: namespace.as_ref(), ..self.selection };
         if let Some(wanted) = self.selection.namespace
-            && !twins.namespaces().any(|name| Some(name) == namespace.as_ref())
+            && !twins.namespaces().any(|name| {
+                Some(name) == stored.namespace || (!name.is_settings() && stored.has_namespace(name))
+            })
         {
             let has: Vec<String> = twins.namespaces().map(Namespace::to_string).collect();
             let message = format!("{} has no namespace {wanted}", self.backup);
@@ -98,36 +101,24 @@ pub(crate) fn with_moves_of(
     Ok(moves.clone().or(session.inventory()?.moved_namespaces(source)))
 }
 
-/// Refuses `--namespace` if it would leave out Redis databases that the backup has.
-pub(crate) fn refuse_other_databases(
-    namespace: &Namespace,
-    is_stored: impl Fn(&Namespace) -> bool,
-) -> Result<(), CommandError> {
-    let is_stored = |number: &u32| namespace.database(*number).is_ok_and(|database| is_stored(&database));
-    let stored = Vec::from_iter((1..DATABASES).filter(is_stored));
-    if stored.is_empty() {
-        return Ok(());
-    }
-    let message =
-        format!("{namespace} also has keys in the Redis databases {}", dkc_base::text::join(&stored, ", "));
-    Err(CommandError::unchanged(&codes::REFUSED, message).next(remedy::set(
-        "--database",
-        0,
-        "restore each database with --database NUMBER, beginning with 0",
-    )))
-}
-
 impl OpenedBackup<'_> {
     pub(crate) fn backup(&self) -> &Backup {
         &self.backup
     }
 
-    /// Refuses to restore a whole namespace without its other Redis databases.
-    pub(crate) fn require_all_databases(&self) -> Result<(), CommandError> {
-        let Some(name) = self.namespace.as_ref().filter(|_| self.source.selection.prefixes.is_empty()) else {
+    /// Refuses to restore a whole namespace without the Redis databases that the backup has.
+    pub(crate) fn refuse_other_databases(&self) -> Result<(), CommandError> {
+        let Some(name) = &self.namespace else { return Ok(()) };
+        let numbers = self.twins.namespaces().filter_map(|stored| database_number(name, stored));
+        let numbers = std::collections::BTreeSet::from_iter(numbers.filter(|number| *number > 0));
+        if numbers.is_empty() {
             return Ok(());
-        };
-        refuse_other_databases(name, |database| self.twins.namespaces().any(|it| it == database))
+        }
+        let message = format!("{name} also has keys in the Redis databases {}", join(numbers, ", "));
+        let advice = "restore each database with --database NUMBER, beginning with 0";
+        Err(CommandError::unchanged(&codes::REFUSED, message)
+            .cause("the pairs do not show that these belong to the same application")
+            .next(remedy::set("--database", 0, advice)))
     }
 
     /// Warns about old names that only the backup knows. A restore into a live cluster does not link them,
@@ -202,7 +193,7 @@ impl OpenedBackup<'_> {
         into: &ClusterName,
     ) -> Result<CheckedBackup, CommandError> {
         let Source { backup: name, key, selection, .. } = &self.source;
-        let selection = Selection { namespace: self.namespace.as_ref(), prefixes: selection.prefixes };
+        let selection = Selection { namespace: self.namespace.as_ref(), ..*selection };
         let (twins, moves) = (&self.twins, &self.twins.moves_after(selection, self.moves.clone()));
         let (mut growth, now_ms) = (Growth::default(), dkc_platform::clock::now_ms());
         let (mut has_live, mut has_expired) = (false, false);
@@ -247,6 +238,7 @@ impl OpenedBackup<'_> {
             digest: self.backup.manifest.digest(),
             records: counted.records,
             namespace: selection.namespace.cloned(),
+            has_databases: selection.has_databases,
             prefixes: selection.prefixes.to_vec(),
             identity: key.identity.as_deref().map(absolute_text).transpose()?,
         };

@@ -97,7 +97,7 @@ async fn watch(
     args: Args,
 ) -> Result<(), CommandError> {
     let (mut feed, mut reached) = (FeedClient::new(session, cluster), args.from);
-    let selection = Selection { namespace: None, prefixes: &args.prefix };
+    let selection = Selection::of_prefixes(&args.prefix);
     let is_selected =
         |change: &Change| !matches!(change, Change::Key(key, _) if !selection.has_key(&key.bytes));
     let mut is_first = true;

@@ -115,7 +115,7 @@ fn a_renamed_key_is_restored_even_if_its_old_name_is_not_selected() {
     ];
     for (number, (at_ms, prefix, want)) in cases.into_iter().enumerate() {
         let prefixes = [prefix.to_owned()];
-        let selection = Selection { namespace: None, prefixes: &prefixes };
+        let selection = Selection::of_prefixes(&prefixes);
         let fold = Fold {
             base: &base,
             run,

@@ -53,7 +53,7 @@ fn marker(step: u64, time_ms: u64) -> Marker {
 fn contents(backup: &Backup) -> Result<State, ArchiveError> {
     let mut state = State::new();
     for chunk in &backup.manifest.chunks {
-        backup.read_each(chunk, Selection { namespace: None, prefixes: &[] }, &mut |record| {
+        backup.read_each(chunk, Selection::default(), &mut |record| {
             let text = |field: &str| json!(record)[field]["text"].as_str().unwrap().to_owned();
             state.insert(text("key"), text("value"));
         })?;
@@ -278,7 +278,7 @@ impl World {
         for &(run, at_ms) in &offers {
             let scratch = tempfile::tempdir_in(self.home.path()).unwrap();
             let base = &Backup::open(&self.place.join(&run.base_at(at_ms).unwrap().0)).unwrap();
-            let selection = Selection { namespace: None, prefixes: &[] };
+            let selection = Selection::default();
             let fold = Fold {
                 base,
                 run,

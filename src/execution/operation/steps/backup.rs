@@ -281,7 +281,7 @@ impl Servers<'_> {
     /// The records were decoded and checked when the plan was made, so the digests suffice here.
     pub(crate) async fn restore(&self, from: &Restoration) -> Result<(), StepError> {
         let backup = planned_backup(from)?;
-        let selection = Selection { namespace: from.namespace.as_ref(), prefixes: &from.prefixes };
+        let selection = Selection::of(from);
         self.restore_selected(&backup, selection, from.records, |chunk| backup.check_digest(chunk)).await
     }
 
