@@ -400,6 +400,9 @@ pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), Com
             .as_ref()
             .is_some_and(|named| session.data_prompt.is_none() || *named != default_namespace);
     let namespace = inventory.serving_namespace(&cluster, &args.namespace.unwrap_or(default_namespace));
+    if args.command.is_some() {
+        namespaces::refuse_empty_twin(session, &cluster, &namespace).await?;
+    }
     let (command, namespace) = match (args.command, namespace) {
         (None, namespace) => return prompt::open(session, cluster, namespace).await,
         (Some(DataCommand::Run(args)), namespace) => {
@@ -445,7 +448,8 @@ async fn run_command(
             let namespace = server.namespace.clone();
             let reply = server.request(DataRequest::Count { namespace }).await?;
             server.has_missed = matches!(reply, Reply::Count { records: 0, .. });
-            print_outcome(session, "", reply)
+            print_outcome(session, "", reply)?;
+            namespaces::note_other_databases(session, server).await
         }
         DataCommand::Rm { keys, all: true } => sub::remove_all(session, server, &keys).await,
         DataCommand::Rm { keys, all: false } => keys::remove(session, server, keys).await,

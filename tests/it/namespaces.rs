@@ -36,7 +36,7 @@ fn the_keys_of_a_one_slot_pair_are_found_and_printed_whatever_their_type() {
     assert!(loopback.ok("list namespace").contains(&format!("127.0.0.1:{port} (slave 0)")));
 
     assert!(loopback.exits("data count", 2).contains("could mean {app} or default"));
-    assert!(loopback.exits("data print --namespace app h", 1).contains("--namespace '{app}'"));
+    assert!(loopback.exits("data print --namespace app h", 4).contains("--namespace '{app}'"));
     let print = |rest: &str| loopback.ok(&format!("data print --namespace '{{app}}' {rest}"));
     assert_eq!(print("h"), "\"h\" => hash of 2 elements\n  \"a\" => \"1\"\n  \"b\" => \"2\"\n");
     assert_eq!(print("s"), "\"s\" => set of 2 elements\n  \"x\"\n  \"y\"\n");

@@ -166,7 +166,17 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
     loopback.dkc(&format!("data shop {rdb}")).ok().says("lacks the users").never_says("database");
     loopback.dkc("data blog export").ok().never_says("lacks");
     loopback.dkc("-c 'use shop; data print cart'").ok().says("full").never_says("warning");
-    loopback.dkc("-c 'use namespace shop; data count'").ok().says("shop is another namespace than {shop}");
+    loopback
+        .dkc("-c 'use namespace shop; data count'")
+        .exits(4)
+        .says("shop is another namespace than {shop}");
+    for line in ["set cart empty", "run hset cart tea 1", "export"] {
+        loopback
+            .dkc(&format!("data --namespace shop {line}"))
+            .exits(4)
+            .says("has its keys in {shop}, not in shop");
+    }
+    loopback.dkc("data shop count").ok().says("Redis database 2 has 1 more key");
     loopback.dkc("token issue --namespace shop --yes").exits(4).says("--namespace '{shop}'");
     loopback.ok("token issue --namespace {shop} --yes");
     loopback.dkc("modify app shop --quota 64MiB:lru --yes").ok().never_says("other pending changes");

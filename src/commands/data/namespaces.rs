@@ -16,6 +16,7 @@ use crate::errors::{CommandError, codes, remedy};
 use crate::execution::session::Session;
 use crate::execution::stored_namespaces::StoredNamespaces;
 use crate::ui::{Listing, numbers};
+use crate::words::applications;
 
 /// The most namespaces that a note names.
 const NAMED_MAX: usize = 5;
@@ -177,6 +178,40 @@ pub(crate) fn require_same_default(session: &Session, cluster: &ClusterName) -> 
         .cause(format!("a pair and the prompt use {other}, and its keys are separate from those of {own}"))
         .next(choice(&other))
         .also(choice(&own)))
+}
+
+/// Refuses an empty namespace that only looks like that of an application, such as `shop` for `{shop}`.
+pub(crate) async fn refuse_empty_twin(
+    session: &Session,
+    cluster: &ClusterName,
+    namespace: &Namespace,
+) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    let Some(app) = applications::missed_by(&inventory, cluster, namespace) else { return Ok(()) };
+    let mut server = Server::find(session, cluster.clone(), namespace.clone()).await?;
+    if !server.filled_databases(&inventory).await?.is_empty() {
+        return Ok(());
+    }
+    let (name, own) = (applications::name_of(&app.namespace), &app.namespace);
+    Err(CommandError::unchanged(&codes::REFUSED, format!("{name} has its keys in {own}, not in {namespace}"))
+        .cause(format!("{namespace} has neither keys nor a pair"))
+        .next(remedy::set("--namespace", own, "name the application's namespace")))
+}
+
+/// Says how many keys a count of database 0 leaves out.
+pub(crate) async fn note_other_databases(session: &Session, server: &mut Server) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    if inventory.pairs_of(&server.cluster).all(|pair| pair.namespace != server.namespace) {
+        return Ok(());
+    }
+    for (number, _, size) in
+        server.filled_databases(&inventory).await?.iter().filter(|(number, ..)| *number > 0)
+    {
+        server.has_missed = false;
+        let (keys, bytes) = (numbers::count(size.keys, "more key"), numbers::bytes(size.bytes));
+        session.ui.say(&format!("note: Redis database {number} has {keys}, with {bytes}"));
+    }
+    Ok(())
 }
 
 /// Says which namespace a command searched in vain, and which other namespaces have pairs.
