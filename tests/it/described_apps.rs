@@ -44,6 +44,7 @@ fn applications_keep_their_configuration_on_a_new_host_and_in_a_rebuilt_cluster(
     run_on("h2").says("1 1");
 
     lab.run(&["kill", "h2"]).ok();
+    lab.dkc("status").says("if it is lost: replace -n c0 --apps-of");
     lab.dkc("replace h2 h3 --yes").ok().says("removes slave 0");
     run_on("h3").says("2 2");
     save("/root/c0.yaml", &DESCRIPTION.replace("[h2]", "[h3]").replace("  h2: {accept_new: true}\n", ""));

@@ -41,6 +41,7 @@ const JAPANESE = new Map(
     Application: "アプリケーション",
     Applications: "アプリケーション",
     "Register an application": "アプリケーションを登録",
+    "Or the applications of this host": "または、このホストのアプリケーション",
     "For memcached clients": "memcached クライアント用",
     "Name of the Sentinel master": "Sentinel のマスター名",
     "Without a password": "パスワードなし",

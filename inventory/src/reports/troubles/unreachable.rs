@@ -101,6 +101,13 @@ fn advice_if_lost(context: &DiagnosisContext<'_>, node: &NodeName) -> Option<Str
         NodeName::Server(cluster, _) if context.has_lost_majority() => {
             Some(format!("if a majority is lost for good: recover -n {cluster} --dry-run"))
         }
+        NodeName::Slave(cluster, id)
+            if context.has_quorum() && context.inventory.proxies_of(cluster).contains(id) =>
+        {
+            let host = context.inventory.host_of(node)?;
+            let host = context.inventory.name_of(&host);
+            Some(format!("if it is lost: replace -n {cluster} --apps-of {host} --address HOST"))
+        }
         _ => None,
     }
 }
