@@ -96,6 +96,9 @@ fn applications_and_backups_continue_through_an_upgrade_a_rollback_and_another_u
     old.run("launch c0 h1 h2 h3 --apps h4 --accept-new --yes");
     old.run("register app shop --on h4 --listen 6380 --yes");
     old.run("register app pages --on h4 --listen 6381 --spread --yes");
+    old.run("register app api --on h4 --listen 6382 --password --yes");
+    old.run("register pair --id 0 --namespace local --listen /var/tmp/local.sock");
+    old.run("--yes -c 'deploy; restart slave --id 0'");
     old.run(&format!("backup enable c0 --to {PLACE} --on h5 --accept-new --yes"));
     old.run("standby create c0 --as c1 h6 --accept-new --yes");
 
@@ -125,6 +128,10 @@ fn applications_and_backups_continue_through_an_upgrade_a_rollback_and_another_u
         new.run(&format!("upgrade {cluster} --finish --yes"));
     }
     new.assert_runs_everywhere();
+    let described = new.run_quietly("show cluster c0 --spec").ok().says("DKC_APP_API_PASSWORD").stdout;
+    lab.on("admin", &["sh", "-c", r#"printf %s "$0" > /root/c0.yaml"#, &described]).ok();
+    new.run("apply /root/c0.yaml --dry-run --exit-code");
+    lab.sh("h4", "stat -c %a /var/tmp/local.sock").ok().prints("666");
     println!("{}", load.end_and_verify().lines().last().unwrap());
     let ledgers = ledgers.map(|ledger| transaction_times_ms(&ledger.end_and_verify()));
 
