@@ -12,6 +12,7 @@ use crate::applications::{LIMIT, slaves};
 use crate::backup::client::Client;
 use crate::loopback::Loopback;
 use crate::register_app::is_stored_in;
+use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::true_answers::last;
@@ -190,4 +191,26 @@ fn a_quota_follows_an_application_to_the_new_primary() {
     loopback.ok("modify app shop --quota 2MiB --yes");
     has_limit("2097152");
     loopback.ok("deploy --dry-run --exit-code");
+}
+
+#[test]
+#[ignore = "needs root for a lab"]
+fn a_socket_takes_its_group_from_its_directory_under_both_kinds_of_systemd() {
+    let lab = Lab::up(2, &[1, 2]);
+    lab.sh("h1", "echo 'dkc ALL=(ALL) NOPASSWD:ALL' > /etc/sudoers.d/dkc").ok();
+    lab.sh("h2", "loginctl enable-linger dkc").ok();
+    lab.dkc("launch c0 h1 --no-slaves --accept-new --yes").ok();
+    lab.dkc("register host --accept-new h2").ok();
+    for (id, host) in ["h1", "h2"].into_iter().enumerate() {
+        lab.sh(host, "install -d -o dkc -g www-data -m 755 /var/lib/shop").ok();
+        let pair = "--protocol redis --one-slot --listen /var/lib/shop/s --socket-group www-data";
+        lab.dkc(&format!("-c 'register slave -n c0 --host {host}; register pair --id {id} {pair}'")).ok();
+        lab.dkc("deploy --yes").says("user dkc is not in the group www-data");
+        lab.sh(host, "chmod g+s /var/lib/shop").ok();
+        lab.dkc(&format!("--yes -c 'deploy; start slave --id {id}'")).ok();
+        let ping_as =
+            |user| lab.on(host, &["runuser", "-u", user, "--", "redis-cli", "-s", "/var/lib/shop/s", "ping"]);
+        ping_as("www-data").ok().prints("PONG");
+        ping_as("nobody").says("Permission denied");
+    }
 }
