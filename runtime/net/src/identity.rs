@@ -11,6 +11,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use dkc_base::ids::{ClusterId, HostAddress, Namespace, NodeId, NodeUuid, RingVersion};
+use dkc_base::ordering::Order;
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::{CHAIN_MAX, CertificateRole, SERVER_NAME, Validity};
 use dkc_cluster::wire::Hello;
@@ -78,7 +79,7 @@ pub struct Peer {
     pub issuer: Option<NodeUuid>,
     /// The namespaces that a slave may use. `None` allows all namespaces. It applies to servers, and to
     /// slaves whose certificate was issued by an earlier release.
-    pub namespaces: Option<Arc<[Namespace]>>,
+    pub namespaces: Option<Granted>,
     /// The id that `dkc deploy` assigned when it granted these namespaces, if the certificate contains one.
     pub access: Option<NodeUuid>,
     /// The addresses at which applications reach a slave over TLS.
@@ -136,9 +137,33 @@ impl Peer {
     }
 
     pub fn may_use(&self, namespace: &Namespace) -> bool {
-        self.namespaces
-            .as_ref()
-            .is_none_or(|allowed| allowed.iter().any(|own| own.as_str() == namespace.owner()))
+        let has =
+            |all: &Granted| all.sorted.binary_search_by_key(&namespace.owner(), Namespace::as_str).is_ok();
+        self.namespaces.as_ref().is_none_or(has)
+    }
+}
+
+/// The namespaces of a certificate, in its order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Granted {
+    listed: Arc<[Namespace]>,
+    /// Every request looks up its namespace, and a slave with 500 applications has 8,000.
+    sorted: Arc<[Namespace]>,
+}
+
+impl From<Vec<Namespace>> for Granted {
+    fn from(listed: Vec<Namespace>) -> Granted {
+        let mut sorted = listed.clone();
+        sorted.order_by(|one, other| one.as_str().cmp(other.as_str()));
+        Granted { listed: listed.into(), sorted: sorted.into() }
+    }
+}
+
+impl std::ops::Deref for Granted {
+    type Target = [Namespace];
+
+    fn deref(&self) -> &[Namespace] {
+        &self.listed
     }
 }
 
@@ -172,7 +197,7 @@ fn holder_uri<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
     }
 }
 
-fn namespaces(leaf: &X509Certificate<'_>) -> Result<Option<Arc<[Namespace]>>, IdentityError> {
+fn namespaces(leaf: &X509Certificate<'_>) -> Result<Option<Granted>, IdentityError> {
     let bound = certificate::namespaces_of_uris(uris(leaf)).map_err(IdentityError::BadNamespace)?;
     Ok(bound.map(Vec::into))
 }

@@ -150,7 +150,7 @@ mod tests {
         let before = Peer {
             identity: Identity { role: NodeRole::Slave, node: NodeUuid(Uuid::from_u128(3)), ..server },
             issuer: None,
-            namespaces: Some(Arc::from(["default", "sessions"].map(|name| name.parse().unwrap()))),
+            namespaces: Some(Vec::from(["default", "sessions"].map(|name| name.parse().unwrap())).into()),
             access: Some(NodeUuid(Uuid::from_u128(4))),
             addresses: Arc::from(
                 ["10.0.0.5", "fd00::5", "app.example"].map(|address| address.parse().unwrap()),

@@ -179,7 +179,7 @@ impl Certificates {
         let first = Peer {
             identity,
             issuer: None,
-            namespaces: Some(namespaces.into()),
+            namespaces: Some(namespaces.to_vec().into()),
             access,
             addresses: Arc::default(),
             validity: Validity::days(now_s, LEAF_DAYS),
