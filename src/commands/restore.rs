@@ -115,6 +115,9 @@ fn syntax() -> Syntax {
         .main("name", Shape::Name)
         .main("backup", Shape::Name)
         .prepare(super::backup::forms::to_restore)
+        .misplaced(|outline, context| {
+            super::backup::forms::cluster_of_application(outline, context).is_some()
+        })
         .refuse(
             "restore key KEY from PLACE",
             "restore needs a backup or a moment",

@@ -82,6 +82,7 @@ fn with_application(outline: Outline, context: &Context) -> Result<Vec<Outline>,
         _ => return Ok(vec![outline]),
     };
     let found = applications::named(&context.inventory, context.cluster.as_ref(), name);
+    applications::check_one_cluster(name, &found)?;
     let ([app], Some(namespace)) = (&found[..], outline.commands[0].find_subcommand("namespace")) else {
         return Ok(vec![outline]);
     };

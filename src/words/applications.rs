@@ -9,6 +9,8 @@ use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName};
 
+use crate::errors::{CommandError, codes};
+
 /// The line that shows the applications.
 pub(crate) const LISTING: &str = "list apps";
 
@@ -47,6 +49,19 @@ pub(crate) fn named(inventory: &Inventory, cluster: Option<&ClusterName>, word: 
         found.retain(speaks_redis);
     }
     found
+}
+
+/// Refuses a name that has matched applications of several clusters.
+pub(crate) fn check_one_cluster(name: &str, found: &[App]) -> Result<(), CommandError> {
+    let clusters = Vec::from_iter(found.iter().map(|app| app.cluster.as_str()).gather::<BTreeSet<_>>());
+    if clusters.len() < 2 {
+        return Ok(());
+    }
+    let message = format!("{name} is an application of several clusters: {}", clusters.join(", "));
+    let choices = Vec::from_iter(clusters.iter().map(|cluster| format!("use {cluster}")));
+    Err(CommandError::unchanged(&codes::AMBIGUOUS, message)
+        .cause("the line names no cluster with -n, and none is in use")
+        .next(choices.join("\n")))
 }
 
 /// Returns the slaves that have any pair of the application's namespace.

@@ -372,6 +372,7 @@ impl<'a> Resolver<'a> {
             let entity = match &mention.meanings[..] {
                 [] => {
                     let apps = applications::named(self.inventory, self.cluster, &mention.word);
+                    applications::check_one_cluster(&mention.word, &apps)?;
                     let [app] = &apps[..] else { return Err(self.unknown(mention)) };
                     entities
                         .extend(applications::slaves_of(self.inventory, app).into_iter().map(Entity::Node));

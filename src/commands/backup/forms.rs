@@ -7,6 +7,7 @@ use crate::words::applications;
 use crate::words::spellings::{FILLERS, has};
 use crate::words::syntax::{Context, Outline, slots};
 use dkc_archive::{BackupLocation, Manifest};
+use dkc_base::ids::ClusterName;
 
 /// Reads the path for a command whose argument is the backup.
 pub(super) fn existing(mut outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
@@ -32,11 +33,13 @@ pub(crate) fn to_restore(outline: Outline, context: &Context) -> Result<Vec<Outl
     if !outline.has("backup") && take_flag(&mut outline, "--latest --last") {
         outline.set("backup", "latest");
     }
-    if (outline.has("at") || outline.has("backup")) && !outline.has("name") {
+    let of_application = cluster_of_application(&outline, context);
+    if (outline.has("at") || outline.has("backup")) && (of_application.is_some() || !outline.has("name")) {
         // Without these options, a script may have a new cluster and its hosts in the same places.
         if !context.is_script || outline.has("key") || outline.has("into-live") {
-            select_live_keys(&mut outline, context);
+            select_live_keys(&mut outline, of_application.as_ref().or(context.cluster.as_ref()), context)?;
         } else if let [name, _, ..] = &outline.bare[..]
+            && of_application.is_none()
             && !context.resolver().is_name(name)
             && !applications::named(&context.inventory, None, name).is_empty()
         {
@@ -72,30 +75,46 @@ fn take_flag(outline: &mut Outline, names: &str) -> bool {
     true
 }
 
-/// Reads `restore KEY`, `restore APP` and `restore APP KEY…` as a restore into the cluster in use. Several
+/// Returns the cluster of `-n`, if the line's words begin with one of its applications.
+pub(crate) fn cluster_of_application(outline: &Outline, context: &Context) -> Option<ClusterName> {
+    let cluster = outline.value(slots::option(outline.command(), "name")?)?.parse().ok()?;
+    let name = outline.bare.iter().find(|word| *word != "app")?;
+    let found = applications::named(&context.inventory, Some(&cluster), name);
+    (!context.resolver().is_name(name) && found.iter().any(|app| app.cluster == cluster)).then_some(cluster)
+}
+
+/// Reads `restore KEY`, `restore APP` and `restore APP KEY…` as a restore into the chosen cluster. Several
 /// other words are a new cluster and its servers.
-fn select_live_keys(outline: &mut Outline, context: &Context) {
+fn select_live_keys(
+    outline: &mut Outline,
+    chosen: Option<&ClusterName>,
+    context: &Context,
+) -> Result<(), CommandError> {
     let (inventory, mut words) = (&context.inventory, outline.bare.clone());
     let noun = (words.len() > 1 && has("key keys app", &words[0])).then(|| words.remove(0));
     let is_key = noun.as_ref().is_some_and(|noun| noun != "app");
     let Some(first) = words.first().filter(|word| is_key || !context.resolver().is_name(word)) else {
-        return;
+        return Ok(());
     };
-    let apps =
-        if is_key { Vec::new() } else { applications::named(inventory, context.cluster.as_ref(), first) };
+    let apps = if is_key { Vec::new() } else { applications::named(inventory, chosen, first) };
+    if !words.iter().any(|word| context.resolver().is_name(word)) {
+        applications::check_one_cluster(first, &apps)?;
+    }
     let only = inventory.clusters.keys().next().filter(|_| inventory.clusters.len() == 1);
-    let (cluster, namespace, keys) = match (&apps[..], context.cluster.as_ref().or(only)) {
+    let (cluster, namespace, keys) = match (&apps[..], chosen.or(only)) {
         ([app], _) if !words.iter().skip(1).any(|word| context.resolver().is_name(word)) => {
             (&app.cluster, Some(&app.namespace), &words[1..])
         }
-        ([], _) if context.is_script || outline.has("key") => return,
+        ([], _) if context.is_script || outline.has("key") => return Ok(()),
         ([], Some(cluster)) if is_key || noun.is_none() && is_lone_key(&words, outline, cluster.as_str()) => {
             (cluster, context.namespace.as_ref(), &words[..])
         }
-        _ => return,
+        _ => return Ok(()),
     };
     outline.bare.clear();
-    outline.set("name", cluster);
+    if !outline.has("name") {
+        outline.set("name", cluster);
+    }
     if !outline.has("into-live") {
         outline.options.extend(slots::option(outline.command(), "into-live").map(|arg| (arg, Vec::new())));
     }
@@ -103,6 +122,7 @@ fn select_live_keys(outline: &mut Outline, context: &Context) {
         outline.set("namespace", namespace);
     }
     keys.iter().for_each(|key| outline.set("key", key));
+    Ok(())
 }
 
 /// Returns whether the only word is a key. With `--backup` or `--from` it is more likely a new or misspelt

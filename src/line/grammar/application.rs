@@ -38,6 +38,16 @@ pub(crate) fn unknown(words: &[String], context: &Context) -> Option<CommandErro
     Some(error.next(applications::LISTING))
 }
 
+/// Returns the error for a line that would be right if only one cluster had an application of its name.
+pub(crate) fn ambiguous(words: &[String], context: &Context) -> Option<CommandError> {
+    words.iter().skip(1).take_while(|word| *word != "--").find_map(|word| {
+        let found = applications::named(&context.inventory, context.cluster.as_ref(), word);
+        let error = applications::check_one_cluster(word, &found).err()?;
+        let in_first = Context { cluster: Some(found[0].cluster.clone()), ..context.clone() };
+        read(words, &in_first, |line| read_literally(line, &in_first).ok()).map(|_| error)
+    })
+}
+
 /// Returns the line with the application's name replaced. `read` reads a line with all its short forms.
 pub(crate) fn read(
     words: &[String],

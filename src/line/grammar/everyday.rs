@@ -39,7 +39,10 @@ pub(crate) fn read(words: &[String], context: &Context) -> Result<Reading, Comma
     };
     let with_application = |words: &[String], error| {
         let reading = application::read(words, context, |line| read(line).ok());
-        reading.ok_or_else(|| application::unknown(words, context).unwrap_or(error))
+        reading.ok_or_else(|| {
+            let about_name = application::unknown(words, context);
+            about_name.or_else(|| application::ambiguous(words, context)).unwrap_or(error)
+        })
     };
     read(words)
         .or_else(|error| respelt(words, context).and_then(|line| read(&line).ok()).ok_or(error))
@@ -134,7 +137,11 @@ fn read_idiom(words: &[String], context: &Context) -> Option<Result<Reading, Com
         }
         .or_else(|error| {
             let names_app = has(idiom.template, "APP");
-            names_app.then(|| application::read(&line, context, |_| None)).flatten().ok_or(error)
+            if !names_app {
+                return Err(error);
+            }
+            application::read(&line, context, |_| None)
+                .ok_or_else(|| application::ambiguous(&line, context).unwrap_or(error))
         }),
     };
     let Some(call) = call else { return Some(result) };

@@ -393,6 +393,30 @@ fn an_unknown_option_may_contain_any_character() {
 }
 
 #[test]
+fn a_name_that_two_clusters_have_needs_its_cluster() {
+    let mut prompt = context(true);
+    for (slave, cluster) in prompt.inventory.slaves.values_mut().zip(["c0", "c1"]) {
+        slave.cluster = cluster.parse().unwrap();
+        (slave.pairs[0].namespace, slave.pairs[0].protocol) = ("{shop}".parse().unwrap(), Protocol::Redis);
+    }
+    let several = "! shop is an application of several clusters: c0, c1 → use c0 → use c1";
+    for line in ["data usage shop", "data shop get cart", "use shop", "status shop", "restore shop --at 10m"]
+    {
+        let found = parse_result(line, &prompt);
+        assert!(found.starts_with(several), "{line}: {found}");
+        // An earlier line of a batch may choose the cluster.
+        assert!(syntax_error(&split_args(line), &prompt).is_none(), "{line}");
+    }
+    assert_eq!(parse_result("data get shop -n c1", &prompt), "data get shop -n c1");
+    assert_eq!(
+        parse_result("restore shop -n c1 --key cart --at 10m", &prompt),
+        "restore -n c1 --key cart --at 10m --into-live --namespace '{shop}'"
+    );
+    prompt.cluster = "c1".parse().ok();
+    assert_eq!(parse_result("use shop", &prompt), "use cluster c1; use namespace '{shop}'");
+}
+
+#[test]
 fn a_host_may_still_be_named_app() {
     let (mut prompt, script) = (context(false), Context { is_script: true, ..context(false) });
     assert!(
