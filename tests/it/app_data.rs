@@ -72,6 +72,11 @@ fn an_application_is_measured_and_copied_with_its_databases_and_functions() {
     last(&mut copy, "select 7 ; set stale yes");
     let migrate = "data migrate -n c1 --namespace test --from c0/shop --without jobs:";
     loopback.dkc(&format!("{migrate} --dry-run")).ok().says("would copy 2 keys of database 0");
+    for pattern in ["jobs:*", "jobs:,user:"] {
+        loopback.dkc(&format!("{migrate} --without '{pattern}' --confirm c1")).exits(1).says("no pattern");
+    }
+    let other_prefixes = format!("{migrate} --without cart: --without carts: --dry-run");
+    loopback.dkc(&other_prefixes).ok().says("begins with 'carts:'").never_says("'cart:'");
     loopback.dkc(&format!("{migrate} --yes")).exits(5).says("test-7 has 1 key");
     assert_eq!(last(&mut copy, "get stale"), "yes");
     loopback.dkc(&format!("{migrate} --confirm c1")).ok().says("4 keys copied");

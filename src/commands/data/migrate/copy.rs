@@ -20,7 +20,8 @@ use dkc_resp::settings::LIBRARIES;
 
 use super::{DISK_BYTES_PER_MEMORY_BYTE, VERB, admit, check_accepts_writes, loss_warning};
 use crate::commands::data::export_snapshot::{Snapshot, with_snapshot};
-use crate::commands::data::server::{Server, refused};
+use crate::commands::data::keys;
+use crate::commands::data::server::{Server, Size, refused};
 use crate::errors::{CommandError, codes, remedy};
 use crate::execution::operation::load::LoadTarget;
 use crate::execution::session::Session;
@@ -94,9 +95,9 @@ pub(super) async fn run(
     let filled = origin.filled_databases(&inventory).await?;
     if filled.is_empty() {
         let message = format!("namespace {} of {} has no keys", origin.namespace, origin.cluster);
-        return Err(CommandError::unchanged(&codes::NO_KEY, message)
-            .next(format!("list namespace -n {}", origin.cluster)));
+        return Err(refused(message).next(format!("list namespace -n {}", origin.cluster)));
     }
+    check_prefixes(session, &mut origin, &source, &filled).await?;
     if let Some((number, ..)) = filled.iter().find(|(number, ..)| *number as usize >= databases.len()) {
         return Err(refused(format!(
             "the source has keys in database {number}, which {} lacks",
@@ -190,6 +191,36 @@ fn databases(
         );
     }
     Ok((0..).zip(sources).zip(targets).map(|((number, from), to)| Database { number, from, to }).collect())
+}
+
+/// Tells of each prefix that no key has. One that looks like a pattern or a list is refused, because the keys
+/// that it was meant for would be copied.
+async fn check_prefixes(
+    session: &Session,
+    origin: &mut Server,
+    source: &Source,
+    filled: &[(u32, Namespace, Size)],
+) -> Result<(), CommandError> {
+    let own = origin.namespace.clone();
+    for prefix in &source.without {
+        let mut is_used = false;
+        for (_, namespace, _) in filled {
+            origin.namespace = namespace.clone();
+            is_used = is_used || !keys::with_prefix(origin, prefix.clone().into(), 1).await?.is_empty();
+        }
+        let message = format!("no key of {own} begins with '{prefix}'");
+        if !is_used && prefix.contains(['*', '?', '[', ',']) {
+            let cause = "--without takes one prefix, and no pattern; repeat it for several";
+            return Err(refused(message)
+                .cause(cause)
+                .next(format!("data usage -n {} --namespace {own}", origin.cluster)));
+        }
+        if !is_used {
+            session.ui.warn(&format!("{message}, so that prefix leaves out nothing"));
+        }
+    }
+    origin.namespace = own;
+    Ok(())
 }
 
 /// Returns whether the source fits without measuring it, which reads every key.
