@@ -188,6 +188,8 @@ fn a_quota_follows_an_application_to_the_new_primary() {
         wait_for("the quota", LIMIT, || is_set().then_some(()));
     };
     has_limit("1048576");
+    let evicting = loopback.dkc("modify app shop --quota 2MiB:lru --dry-run");
+    evicting.ok().says("changes from refuse to lru; to keep it, write :refuse");
     loopback.ok("modify app shop --quota 2MiB --yes");
     has_limit("2097152");
     loopback.ok("deploy --dry-run --exit-code");

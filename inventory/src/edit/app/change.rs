@@ -52,7 +52,12 @@ pub fn set_app_quota(
             quotas.extend(quota.map(|quota| (app.namespace.clone(), quota)));
         });
     }
-    EditOutcome::from(inventory, after, Vec::new())
+    let policies = inventory.quotas_of(&app.cluster).remove(&app.namespace).zip(quota);
+    let line = policies.filter(|(old, new)| old.policy != new.policy).map(|(old, new)| {
+        let (name, old, new) = (&app.namespace, old.policy, new.policy);
+        format!("the policy of {name} changes from {old} to {new}; to keep it, write :{old} after the size")
+    });
+    EditOutcome::from(inventory, after, line.into_iter().collect())
 }
 
 /// Gives a standby the quotas of the primary that it is about to replace. There is a line for each change.
