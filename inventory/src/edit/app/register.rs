@@ -180,7 +180,7 @@ fn check_same_service(request: &RegisterApp, id: SlaveId, first: &Pair) -> Resul
         _ if request.certificate.is_some()
             && request.certificate.as_ref() != first.certificate.as_deref() =>
         {
-            ("currently: another certificate".into(), modify_pair + " --cert-file PATH")
+            ("currently: another certificate".into(), modify_pair + " --cert-file PATH --key-file PATH")
         }
         _ => return Ok(()),
     };
