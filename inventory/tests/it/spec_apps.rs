@@ -66,6 +66,7 @@ fn a_password_changes_only_if_its_source_has_a_new_one() {
     let with = |source: &str| WISH.replace("{env: SHOP_PASSWORD}", source);
     let first = applied(&Inventory::empty(), WISH);
     assert!(refusal(&Inventory::empty(), &with("{env: UNSET}")).contains("UNSET is empty or not set"));
+    assert!(!spec::PasswordSpec::unset_variable("hunter2hunter2").contains("hunter"));
     let next = Some(PasswordHash::of(b"NEXT"));
     let rotating = edit::modify_app(&first, &app("{shop}"), next, OldPassword::Keep).unwrap().inventory;
     for source in ["{env: UNSET}", "true", "{env: SHOP_PASSWORD}", "{env: NEXT}"] {
@@ -102,6 +103,7 @@ fn a_mistake_in_an_application_is_named_with_its_line() {
     for (entry, cause) in [
         ("{hosts: b}", "needs the field password"),
         ("{hosts: b, password: hunter2-hunter2-hunter2}", "holds no password"),
+        ("{hosts: b, password: {env: $hunter}}", "without $"),
         ("{hosts: [], password: no}", "needs a host"),
         ("{hosts: b, password: yes, listen: '0.0.0.0:1'}", "needs tls"),
         ("{hosts: b, password: no, tls: true}", "needs a password"),

@@ -139,8 +139,14 @@ fn read_passwords(spec: &mut ClusterSpec, path: &Path) -> Result<Vec<String>, Co
     let mut notes = Vec::new();
     for (name, app) in &mut spec.apps {
         let found = match &app.password {
-            Some(PasswordSpec::File(file)) => Some(password::from_file(&path.with_file_name("").join(file))?),
+            Some(PasswordSpec::File(file)) => {
+                let cause =
+                    format!("it is the password file of {name}; its path is relative to the description");
+                let read = password::from_file(&path.with_file_name("").join(file));
+                Some(read.map_err(|error| error.cause(cause))?)
+            }
             Some(PasswordSpec::Variable(variable)) => password::from_variable(variable)?.or_else(|| {
+                let variable = PasswordSpec::unset_variable(variable);
                 notes.push(format!("note: {variable} is not set, so {name} keeps its password"));
                 None
             }),

@@ -62,6 +62,18 @@ pub enum PasswordSpec {
     File(PathBuf),
 }
 
+impl PasswordSpec {
+    /// Returns how a message names a variable that is not set. A template may have put the password itself
+    /// in the place of the name, so only a name in capitals is repeated.
+    pub fn unset_variable(name: &str) -> String {
+        if name.contains(|letter: char| letter.is_ascii_lowercase()) {
+            "the password's variable".into()
+        } else {
+            format!("the variable {name}")
+        }
+    }
+}
+
 const PASSWORD_FORMS: &str = "{env: VARIABLE}, {file: PATH}, true for a generated one, or false for none";
 
 impl<'de> Deserialize<'de> for PasswordSpec {
@@ -73,6 +85,7 @@ impl<'de> Deserialize<'de> for PasswordSpec {
             (Some(true), ..) => Ok(PasswordSpec::Generated),
             (Some(false), ..) => Ok(PasswordSpec::Declined),
             (_, Some(name), _) if is_variable(name) => Ok(PasswordSpec::Variable(name.into())),
+            (_, Some(_), _) => Err(D::Error::custom("env takes the name of a variable, without $")),
             (_, _, Some(path)) => Ok(PasswordSpec::File(path.into())),
             _ => Err(D::Error::custom(format!("a description holds no password; write {PASSWORD_FORMS}"))),
         }
@@ -179,9 +192,8 @@ impl AppSpec {
             _ if !self.has_password() => (None, None),
             (Some(own), _) => (own.password_sha256, own.old_password_sha256),
             (None, Some(PasswordSpec::Variable(variable))) if self.digest.is_none() => {
-                return Err(refuse(format!(
-                    "it has no password yet, and the variable {variable} is empty or not set"
-                )));
+                let variable = PasswordSpec::unset_variable(variable);
+                return Err(refuse(format!("it has no password yet, and {variable} is empty or not set")));
             }
             (None, _) => (self.digest, None),
         };
