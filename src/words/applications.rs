@@ -112,7 +112,11 @@ pub(crate) fn rows(inventory: &Inventory) -> Vec<Row> {
                 Some((id, pair)) if inventory.allows_no_tls(*id, pair) => "password",
                 Some(_) => "TLS and password",
             },
-            quota: quota.map(|it| format!("{} ({})", dkc_base::units::format_size(it.bytes_max), it.policy)),
+            quota: quota.map(|it| {
+                let is_partial = !it.all_databases && app.protocol(inventory) == Some(Protocol::Redis);
+                let scope = if is_partial { ", database 0" } else { "" };
+                format!("{} ({}{scope})", dkc_base::units::format_size(it.bytes_max), it.policy)
+            }),
             hosts: hosts.iter().map(|host| inventory.name_of(host).to_string()).collect(),
             protocol: app.protocol(inventory),
             cluster: app.cluster,

@@ -8,8 +8,7 @@ mod table;
 mod tests;
 
 use dkc_base::ids::{ClusterName, Namespace, SlaveId};
-use dkc_base::text::join;
-use dkc_base::units::{Unit, parse_size};
+use dkc_base::units::parse_size;
 use dkc_cluster::config::PARAMETERS;
 use dkc_cluster::config::{Pair, Parameter, Protocol};
 use dkc_inventory::model::Inventory;
@@ -189,12 +188,11 @@ impl Subject<'_> {
             }
         }
         if bytes != Some(0) {
-            quotas.insert(namespace, Quota { bytes_max: bytes.unwrap_or(EXAMPLE_QUOTA_BYTES), policy });
+            let all_databases = present.is_some_and(|quota| quota.all_databases);
+            let bytes_max = bytes.unwrap_or(EXAMPLE_QUOTA_BYTES);
+            quotas.insert(namespace, Quota { bytes_max, policy, all_databases });
         }
-        let spelled = quotas
-            .iter()
-            .map(|(name, quota)| format!("{name}:{}:{}", Unit::Bytes.spell(quota.bytes_max), quota.policy));
-        let list = if quotas.is_empty() { "none".into() } else { join(spelled, ",") };
+        let list = dkc_kv::quota::spell(&quotas);
         self.parameter_line(&format!("quotas={list}"), bytes.is_none())
     }
 

@@ -1,9 +1,12 @@
 //! Namespaces with a quota: which keys are evicted, which writes are refused, and how the shell reports it.
 
 use crate::applications::{LIMIT, ask, pair, slaves};
+use crate::backup::client::Client;
 use crate::clients::{PYTHON, runs};
 use crate::loopback::Loopback;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
+use crate::true_answers::{last, pipe};
 
 #[test]
 #[ignore = "needs Python"]
@@ -43,6 +46,44 @@ fn an_export_does_not_change_which_keys_are_evicted() {
         ask(&port, "keys older*").matches("older").count().lt(&130).then_some(())
     });
     assert_eq!(ask(&port, "keys newer*").matches("newer").count(), 20);
+}
+
+/// Writes keys of 1 kB into a database, and returns how many were accepted.
+fn store(client: &mut Client, database: u32, keys: usize) -> usize {
+    last(client, &format!("select {database}"));
+    let writes = Vec::from_iter((0..keys).map(|number| format!("setrange key{number} 999 x")));
+    pipe(client, &writes.join(" ; ")).iter().filter(|reply| *reply == "1000").count()
+}
+
+#[test]
+fn the_databases_of_an_application_share_its_quota_and_the_oldest_keys_of_all_are_evicted() {
+    let loopback = Loopback::running(1);
+    for (name, layout) in [("{shop}", "--one-slot"), ("pages", "--spread")] {
+        let port = free_port().to_string();
+        let options = format!("--on 127.0.0.1 --listen {port} {layout} --no-password --yes");
+        loopback.ok(&format!("register app {name} {options} --quota 4MB:lru"));
+        let own = format!("modify config -c c0 quotas={name}:4MB:lru:all,{name}-2:2MB:refuse");
+        loopback.ok(&format!("--yes -c '{own}; apply config -c c0'"));
+        let mut client = Client::to(&port);
+        assert_eq!([(2, 1000), (15, 3000)].map(|(at, keys)| store(&mut client, at, keys)), [1000, 3000]);
+        assert_eq!([(0, 200), (1, 1400)].map(|(at, keys)| store(&mut client, at, keys)), [200, 1400]);
+        wait_for("the eviction", LIMIT, || {
+            let info = last(&mut client, "info memory");
+            let used = info.split("used_memory:").nth(1)?.split(|it: char| !it.is_ascii_digit()).next()?;
+            (3_000_000..=4_000_000).contains(&used.parse::<u64>().ok()?).then_some(())
+        });
+        let mut size = |at| last(&mut client, &format!("select {at} ; dbsize"));
+        assert_eq!([0, 1, 2].map(&mut size), ["200", "1400", "1000"]);
+        assert!(size(15).parse::<u32>().unwrap() < 2400);
+        loopback.dkc("status -n c0").says(&format!("namespace {name} with its databases: "));
+        loopback.dkc("list namespace -n c0").ok().says(&format!("that of {name}"));
+
+        loopback.ok(&format!("modify app {name} --quota 2MB --yes"));
+        last(&mut client, "select 7");
+        wait_for("the refusal", LIMIT, || last(&mut client, "set more v").contains("OOM").then_some(()));
+        last(&mut client, "select 15 ; flushdb ; select 1 ; flushdb");
+        assert_eq!(store(&mut client, 7, 100), 100);
+    }
 }
 
 /// Writes keys of 10 kB.

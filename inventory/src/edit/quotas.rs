@@ -7,10 +7,8 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::Gather;
 use dkc_base::text::join;
-use dkc_base::units::Unit;
 
 use crate::wanted::model::{Inventory, Overrides};
-use crate::wanted::twins::spell_quotas;
 
 /// Starts the description of a misnamed quota, and so identifies its note among the lines of an edit.
 const SUBJECT: &str = "the quota for";
@@ -48,7 +46,7 @@ impl MisnamedQuota {
         let entries = quotas.iter().map(|(namespace, quota)| {
             let intended =
                 found.iter().find(|entry| entry.named == *namespace).map_or(namespace, |entry| &entry.used);
-            format!("{intended}:{}:{}", Unit::Bytes.spell(quota.bytes_max), quota.policy)
+            format!("{intended}:{quota}")
         });
         let command = format!("modify config -c {name} quotas='{}'", entries.collect::<Vec<_>>().join(","));
         (!found.is_empty()).then_some((found, command))
@@ -84,6 +82,6 @@ pub(super) fn removal_note(
     });
     let names = Some(join(removed.keys(), ", ")).filter(|names| !names.is_empty())?;
     all.extend(removed);
-    let command = format!("modify config -c {name} quotas='{}'", spell_quotas(&all));
+    let command = format!("modify config -c {name} quotas='{}'", dkc_kv::quota::spell(&all));
     Some(format!("note: the new list removes the quota of {names}; to keep it: {command}"))
 }

@@ -5,11 +5,11 @@ use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
 use dkc_base::units::Unit;
 use dkc_cluster::feed::ClusterRole;
+use dkc_kv::quota::{self, Quotas};
 
 use crate::facts::observed::ObservedState;
 use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::Inventory;
-use crate::wanted::twins::{Quotas, spell_quotas};
 
 /// Returns the lines for the impact of `apply config` on a primary whose standby has other limits.
 pub fn standby_limit_differences(
@@ -37,7 +37,7 @@ pub fn standby_limit_differences(
         all.map(|(namespace, quota)| (inventory.serving_namespace(name, &namespace), quota)).gather()
     };
     if quotas(name) != quotas(standby) {
-        let advice = advice(format!("quotas='{}'", spell_quotas(&quotas(name))));
+        let advice = advice(format!("quotas='{}'", quota::spell(&quotas(name))));
         lines.push(format!("the standby {standby} has other quotas than {name}; to match them: {advice}"));
     }
     lines

@@ -95,7 +95,12 @@ pub fn upgrade(
         let is_unknown = |(name, value): &(&String, &Setting)| {
             previous.is_supported() && *name != FormatHold::PARAMETER && !previous.has_setting(name, value)
         };
-        change.unset.extend(set.iter().filter(is_unknown).map(|(name, _)| name.clone()));
+        for (name, value) in set.iter().filter(is_unknown) {
+            match previous.nearest_setting(name, value) {
+                Some(nearest) => drop(change.set.insert(name.clone(), nearest)),
+                None => change.unset.push(name.clone()),
+            }
+        }
     }
     if target.is_some()
         && !request.without_slaves

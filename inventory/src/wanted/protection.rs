@@ -9,6 +9,14 @@ pub(crate) fn has_database(pair: &Pair, namespace: &Namespace) -> bool {
         && pair.other_databases().any(|it| it == *namespace)
 }
 
+/// Returns whether the namespace has Redis databases, and no pair names one of them. Such a pair may belong
+/// to another application, whose keys the namespace's quota must not evict.
+pub(crate) fn owns_databases(pairs: &[&Pair], namespace: &Namespace) -> bool {
+    let owner =
+        pairs.iter().find(|pair| pair.namespace == *namespace && pair.other_databases().next().is_some());
+    owner.is_some_and(|owner| !pairs.iter().any(|other| has_database(owner, &other.namespace)))
+}
+
 /// Returns whether every pair on a TCP port that reaches the keys has a password. If no pair names the
 /// namespace, the Redis pairs that have it as a database reach it.
 pub(crate) fn is_protected<'p>(pairs: impl Iterator<Item = &'p Pair>, namespace: &Namespace) -> bool {

@@ -3,24 +3,18 @@
 //! *Invariant:* the record is written only after the servers have switched. It may lag behind them, which is
 //! harmless because they forward requests for either name.
 
-use std::collections::BTreeMap;
-
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::{Gather, Order};
-use dkc_base::text::join;
-use dkc_base::units::Unit;
 use dkc_cluster::config::{Pair, Protocol, Setting};
 use dkc_cluster::layout::{LayoutChange, Link, Phase};
 use dkc_kv::layout::{Serving, Twins};
-use dkc_kv::quota::Quota;
+use dkc_kv::quota::{self, Quota, Quotas};
 use serde::{Deserialize, Serialize};
 
 use crate::wanted::model::{Inventory, Overrides};
 use crate::wanted::record::Record;
 
 pub(crate) const RECORD: &str = Vec::<MovedNamespace>::NAME;
-
-pub(crate) type Quotas = BTreeMap<Namespace, Quota>;
 
 /// The move of a namespace's data to its twin. Exactly one of the two names has a tag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,14 +101,6 @@ impl MovedNamespace {
     }
 }
 
-/// Returns the value of the parameter `quotas`.
-pub(crate) fn spell_quotas(quotas: &Quotas) -> String {
-    let entries = quotas.iter().map(|(namespace, quota)| {
-        format!("{namespace}:{}:{}", Unit::Bytes.spell(quota.bytes_max), quota.policy)
-    });
-    if quotas.is_empty() { "none".to_owned() } else { join(entries, ",") }
-}
-
 /// Returns the moves that a cluster's parameters record.
 pub fn recorded_moves(parameters: &Overrides) -> Vec<MovedNamespace> {
     Record::read(parameters)
@@ -183,7 +169,7 @@ impl Inventory {
         let mut quotas = before.clone();
         change(&mut quotas);
         if let Some(entry) = self.clusters.get_mut(cluster).filter(|_| quotas != before) {
-            entry.parameters.insert("quotas".to_owned(), Setting::Text(spell_quotas(&quotas)));
+            entry.parameters.insert("quotas".to_owned(), Setting::Text(quota::spell(&quotas)));
         }
     }
 }

@@ -55,7 +55,7 @@ fn running() -> Stage {
 /// Returns a running cluster that reports a quota of 10 MiB for the namespace.
 fn filled(namespace: &str, policy: Policy, bytes: u64) -> Stage {
     let mut stage = running();
-    let (namespace, quota) = (namespace.parse().unwrap(), Quota { bytes_max: 10 * MIB, policy });
+    let (namespace, quota) = (namespace.parse().unwrap(), Quota::new(10 * MIB, policy));
     servers(&mut stage).next().unwrap().quotas = vec![QuotaStatus { namespace, quota, bytes, evicted: 0 }];
     stage
 }
@@ -190,6 +190,18 @@ fn a_live_restore_warns_of_eviction_only_if_its_growth_exceeds_the_quota() {
         let (impact, needs_word) = outcome(restore_live(&stage, fits));
         assert!(!needs_word && impact.contains(UNTOUCHED) && !impact.contains("quota"), "{impact}");
     }
+}
+
+#[test]
+fn a_restore_into_one_database_counts_against_the_quota_that_it_shares() {
+    let mut stage = filled("{app}", Policy::Lru, 9 * MIB);
+    let evicts = |stage: &Stage| outcome(restore_live(stage, growth("{app}-3", 3, MIB, 0))).1;
+    assert!(!evicts(&stage));
+    servers(&mut stage).next().unwrap().quotas[0].quota.all_databases = true;
+    assert!(evicts(&stage));
+    let (namespace, quota) = ("{app}-3".parse().unwrap(), Quota::new(10 * MIB, Policy::Lru));
+    servers(&mut stage).next().unwrap().quotas.push(QuotaStatus { namespace, quota, bytes: 0, evicted: 0 });
+    assert!(!evicts(&stage));
 }
 
 #[test]

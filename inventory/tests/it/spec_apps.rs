@@ -46,7 +46,7 @@ fn the_urls_follow_from_the_description_whatever_its_history() {
     let listens = ["{shop}", "wiki", "{jobs}"].map(|name| pairs(&first, name).remove(0).listen);
     assert_eq!(listens, ["127.0.0.1:23229", "127.0.0.1:22184", "127.0.0.1:21078"]);
     let quotas = first.clusters[&app("wiki").cluster].parameters["quotas"].to_string();
-    assert!(quotas.contains("{shop}:2GiB:refuse") && quotas.contains("wiki:4GiB:lru"), "{quotas}");
+    assert_eq!(quotas, "{shop}:2GiB:refuse:all,wiki:4GiB:lru");
 
     let later =
         format!("{WISH}  api: {{hosts: web2, password: no}}\n").replace("web2], quota", "web2, web3], quota");
@@ -59,6 +59,35 @@ fn the_urls_follow_from_the_description_whatever_its_history() {
     }
     assert!(!text.contains("slaves") && !text.contains("apps_without_tls"), "{text}");
     assert!(!matched(&grown, &text).outcome.is_changed && !matched(&grown, &later).outcome.is_changed);
+}
+
+#[test]
+fn a_quota_counts_the_databases_unless_it_is_older_or_another_pair_names_one() {
+    let quotas =
+        |inventory: &Inventory| inventory.clusters[&app("a").cluster].parameters["quotas"].to_string();
+    let limited = |before: &Inventory, name: &str, typed: &str| {
+        edit::set_app_quota(before, &app(name), None, Some(edit::parse_app_quota(typed).unwrap())).inventory
+    };
+    let plain = "cluster: c0\nservers: [a]\napps: {shop: {hosts: b, password: no}}\n";
+    assert_eq!(
+        quotas(&limited(&applied(&Inventory::empty(), plain), "{shop}", "1GiB")),
+        "{shop}:1GiB:refuse:all"
+    );
+    let older =
+        applied(&Inventory::empty(), &format!("{plain}quotas: {{'{{shop}}': {{size: 1GiB, policy: lru}}}}"));
+    assert_eq!(quotas(&limited(&older, "{shop}", "2GiB:lru")), "{shop}:2GiB:lru");
+    assert_eq!(quotas(&limited(&older, "{shop}", "2GiB:lru:all")), "{shop}:2GiB:lru:all");
+    let pairs = "{protocol: redis, listen: 1, namespace: site}, {listen: 2, namespace: site-2}";
+    let text = format!("cluster: c0\nservers: [a]\nslaves: [{{host: b, pairs: [{pairs}]}}]\n");
+    assert_eq!(quotas(&limited(&applied(&Inventory::empty(), &text), "site", "1GiB:lru")), "site:1GiB:lru");
+    let chosen = applied(
+        &Inventory::empty(),
+        &(text + "quotas: {site: {size: 1GiB, policy: lru, all_databases: true}}"),
+    );
+    assert_eq!(quotas(&chosen), "site:1GiB:lru:all");
+    for inventory in [older, chosen] {
+        assert!(!matched(&inventory, &described(&inventory)).outcome.is_changed);
+    }
 }
 
 #[test]

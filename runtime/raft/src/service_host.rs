@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::Namespace;
-use dkc_kv::quota::Quota;
+use dkc_kv::quota::Limit;
 use dkc_kv::{Read, Reply};
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_services::ServiceHost;
@@ -49,8 +48,8 @@ impl ServiceHost for ReplicaHost {
         &self.tuning.quotas
     }
 
-    fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
-        self.machine.usage(namespace, quota)
+    fn usage(&self, limit: &Limit) -> Option<Usage> {
+        self.machine.usage(limit)
     }
 
     fn read_unchecked(&self, read: &Read) -> Option<Reply> {

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use dkc_base::ids::Namespace;
 use dkc_kv::Capability;
-use dkc_kv::quota::Quota;
+use dkc_kv::quota::Limit;
 use dkc_kv::{Read, Reply};
 use dkc_tablet::Batch;
 use dkc_tablet::evaluation::{EvaluatedBatch, Leader};
@@ -30,8 +29,8 @@ pub trait ServiceHost: Send + Sync {
     /// Returns the quotas of all namespaces.
     fn quotas(&self) -> &Quotas;
 
-    /// Returns how much of its quota the namespace uses in this tablet.
-    fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage>;
+    /// Returns how much of a limit is used in this tablet.
+    fn usage(&self, limit: &Limit) -> Option<Usage>;
 
     /// Reads the applied state without checking the leader's lease, so the reply may be stale. Returns `None`
     /// if the key belongs to another tablet.

@@ -1,12 +1,12 @@
 //! Holds the quotas of the namespaces on one server, and records when keys were last used for LRU eviction.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use dkc_base::ids::Namespace;
 use dkc_base::ordering::Gather;
-use dkc_kv::quota::{Policy, Quota, used_keys};
+use dkc_kv::quota::{Limit, Policy, Quota, used_keys};
 use dkc_kv::{Key, Read, Write, fingerprint};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
@@ -25,13 +25,32 @@ pub struct Quotas {
     has_any: AtomicBool,
     /// The quotas under their names in the configuration.
     configured: RwLock<BTreeMap<Namespace, Quota>>,
-    /// The quotas in effect.
-    all: RwLock<BTreeMap<Namespace, Quota>>,
+    in_effect: RwLock<InEffect>,
     /// When a write to each namespace was last refused at its present quota, in seconds since the Unix epoch.
     refused_s: Mutex<BTreeMap<Namespace, u64>>,
     reads: OnceLock<Box<[AtomicU64]>>,
     /// Wakes the eviction task when a quota is exceeded or the quotas are set.
     pub passed: Notify,
+}
+
+/// The quotas in effect.
+#[derive(Default)]
+struct InEffect {
+    quotas: BTreeMap<Namespace, Quota>,
+    limits: Arc<[Arc<Limit>]>,
+    /// The limit that counts each namespace.
+    by_namespace: BTreeMap<Namespace, Arc<Limit>>,
+}
+
+impl InEffect {
+    fn new(quotas: BTreeMap<Namespace, Quota>) -> InEffect {
+        let limits: Arc<[_]> =
+            quotas.iter().map(|(name, quota)| Arc::new(Limit::new(name, *quota, &quotas))).collect();
+        let members = limits
+            .iter()
+            .flat_map(|limit| limit.namespaces().iter().map(|name| (name.clone(), limit.clone())));
+        InEffect { by_namespace: members.gather(), quotas, limits }
+    }
 }
 
 /// How far a namespace may exceed its share of the quota in one tablet while keys are being evicted.
@@ -50,7 +69,7 @@ impl Quotas {
         let mut configured = self.configured.write();
         self.refused_s.lock().retain(|namespace, _| configured.get(namespace) == all.get(namespace));
         configured.clone_from(&all);
-        *self.all.write() = all;
+        *self.in_effect.write() = InEffect::new(all);
         self.passed.notify_one();
     }
 
@@ -61,19 +80,31 @@ impl Quotas {
         let inherited = configured.iter().filter_map(|(name, quota)| Some((serving(name)?, *quota)));
         let mut all: BTreeMap<_, _> = inherited.gather();
         all.extend(configured.clone());
-        *self.all.write() = all;
+        if self.in_effect.read().quotas != all {
+            *self.in_effect.write() = InEffect::new(all);
+        }
     }
 
-    pub fn all(&self) -> BTreeMap<Namespace, Quota> {
-        self.all.read().clone()
+    pub fn all(&self) -> Arc<[Arc<Limit>]> {
+        self.in_effect.read().limits.clone()
     }
 
+    /// Returns the limit that counts the namespace's keys.
+    pub fn limit_of(&self, namespace: &Namespace) -> Option<Arc<Limit>> {
+        self.has_any
+            .load(Ordering::Relaxed)
+            .then(|| self.in_effect.read().by_namespace.get(namespace).cloned())?
+    }
+
+    /// Like [`Self::limit_of`], for only the quota.
     pub fn of(&self, namespace: &Namespace) -> Option<Quota> {
-        self.has_any.load(Ordering::Relaxed).then(|| self.all.read().get(namespace).copied())?
+        let quota = || Some(self.in_effect.read().by_namespace.get(namespace)?.quota);
+        self.has_any.load(Ordering::Relaxed).then(quota)?
     }
 
     pub(crate) fn note_refusal(&self, namespace: &Namespace) {
-        self.refused_s.lock().insert(namespace.clone(), dkc_platform::clock::now_ms() / 1000);
+        let Some(limit) = self.limit_of(namespace) else { return };
+        self.refused_s.lock().insert(limit.name().clone(), dkc_platform::clock::now_ms() / 1000);
     }
 
     /// Returns the time of each namespace's last refusal, in seconds since the Unix epoch.

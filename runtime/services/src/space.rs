@@ -65,8 +65,9 @@ impl Space {
         if self.is_full.load(Ordering::Relaxed) {
             return Verdict::Short(Shortage::Disk(disks_are_full_text()));
         }
-        let Some(quota) = host.quotas().of(namespace) else { return Verdict::Room };
-        let Some(usage) = host.usage(namespace, quota).filter(|usage| usage.bytes > usage.share_bytes) else {
+        let Some(limit) = host.quotas().limit_of(namespace) else { return Verdict::Room };
+        let (namespace, quota) = (limit.name(), limit.quota);
+        let Some(usage) = host.usage(&limit).filter(|usage| usage.bytes > usage.share_bytes) else {
             return Verdict::Room;
         };
         match (quota.policy, self.excess.lock().get(namespace)) {

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::{RingMap, SLOTS, SlotId};
 use dkc_kv::channels::{LeaderQuery, LeaderQueryKind};
-use dkc_kv::codec::unpack;
 use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::quota::Quota;
 use dkc_kv::{Command, Read, Reply, Value};
@@ -80,7 +79,7 @@ impl<P: Protocol> Service<P> {
     pub(crate) async fn quota_for_stats(&self, namespace: &Namespace) -> Option<Option<Quota>> {
         let question = Read::Channels(Box::new(LeaderQuery::new(namespace.clone(), LeaderQueryKind::Quota)));
         match with_stats_timeout(self.router.execute(Command::Read(question))).await?.ok()? {
-            Reply::Value(Value::Text(packed)) => unpack(&packed, "quota").ok(),
+            Reply::Value(Value::Text(packed)) => Quota::from_reply(&packed).ok(),
             _ => Some(None),
         }
     }

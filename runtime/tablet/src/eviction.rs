@@ -6,7 +6,8 @@
 //! As in the CLOCK algorithm, a hand moves over the tablet's keys in rounds. A key's rank is its time of last
 //! use or its expiry time, depending on the policy. Each round samples the ranks, and the next round evicts
 //! the keys below a percentile of that sample. Comparing only neighbours would not work: in a one-slot
-//! namespace, neighbours have similar names and may all be in use.
+//! namespace, neighbours have similar names and may all be in use. For the same reason, one round covers all
+//! databases that share a quota.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::quota::{Policy, Quota};
+use dkc_kv::quota::{Limit, Policy};
 use dkc_kv::{Key, Operation, fingerprint};
 
 use crate::rows::{
@@ -51,19 +52,21 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Returns `None` for a one-slot namespace outside the tablet's `slots`.
-    pub(crate) fn of(
-        namespace: &Namespace,
-        state: &NamespaceState,
+    /// Adds up the states of a limit's namespaces. Returns `None` if there are none, and for a one-slot
+    /// namespace outside the tablet's `slots`.
+    pub(crate) fn of<'t>(
+        limit: &Limit,
+        states: impl Iterator<Item = &'t NamespaceState>,
         slots: &RangeInclusive<SlotId>,
-        quota: Quota,
     ) -> Option<Usage> {
-        let slots = match namespace.tag() {
-            Some(_) => slots.contains(&slot_of(namespace, &[])).then_some(SLOTS)?,
+        let slots = match limit.name().tag() {
+            Some(_) => slots.contains(&slot_of(limit.name(), &[])).then_some(SLOTS)?,
             None => u32::from(slots.end().0 - slots.start().0) + 1,
         };
-        let share_bytes = (u128::from(quota.bytes_max) * u128::from(slots) / u128::from(SLOTS)) as u64;
-        Some(Usage { bytes: state.size_bytes(), share_bytes, evicted: state.evicted })
+        let share_bytes = (u128::from(limit.quota.bytes_max) * u128::from(slots) / u128::from(SLOTS)) as u64;
+        let each = states.map(|state| (state.size_bytes(), state.evicted));
+        let (bytes, evicted) = each.reduce(|sum, more| (sum.0 + more.0, sum.1 + more.1))?;
+        Some(Usage { bytes, share_bytes, evicted })
     }
 }
 
@@ -82,7 +85,7 @@ pub struct EvictionHand {
 #[derive(Debug, Default)]
 pub struct Victims {
     /// One operation for each key. It removes the key unless the key has changed in the meantime.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<(Namespace, Operation)>,
     /// The total size of these keys, as it counts against the quota.
     pub bytes: u64,
 }
@@ -121,14 +124,17 @@ impl EvictionHand {
 }
 
 impl Tablet {
-    /// Returns the namespace's usage. Returns `None` if the namespace is hidden or not in this tablet, and
+    /// Returns the usage of a limit. Returns `None` if its namespaces are hidden or not in this tablet, and
     /// while the counts are estimates after a split.
-    pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
-        let state = self
-            .namespaces
-            .get(namespace)
-            .filter(|_| self.recount.is_none() && self.moved(namespace).is_none())?;
-        Usage::of(namespace, state, &self.slots, quota)
+    pub fn usage(&self, limit: &Limit) -> Option<Usage> {
+        Usage::of(limit, self.limited(limit).map(|(_, state)| state), &self.slots)
+            .filter(|_| self.recount.is_none())
+    }
+
+    /// Returns those namespaces of a limit that the tablet has and does not hide.
+    fn limited<'t>(&'t self, limit: &'t Limit) -> impl Iterator<Item = (&'t Namespace, &'t NamespaceState)> {
+        let present = limit.namespaces().iter().filter_map(|name| Some((name, self.namespaces.get(name)?)));
+        present.filter(|(name, _)| self.moved(name).is_none())
     }
 
     /// Chooses keys to evict, continuing the search at `hand`. It stops after a bounded number of rows, at
@@ -137,25 +143,31 @@ impl Tablet {
     pub fn victims<R: Rows>(
         &self,
         rows: &R,
-        (namespace, quota): (&Namespace, Quota),
+        limit: &Limit,
         hand: &mut EvictionHand,
         read_ms: &dyn Fn(u64) -> u64,
     ) -> Result<Victims, R::Error> {
         let mut victims = Victims::default();
-        let (Some(state), Some(usage)) = (self.namespaces.get(namespace), self.usage(namespace, quota))
+        let limited = Vec::from_iter(self.limited(limit));
+        let first_row = |name: &Namespace| data_row(&Key { namespace: name.clone(), bytes: Bytes::new() });
+        let firsts = Vec::from_iter(limited.iter().map(|(name, _)| first_row(name)));
+        let (Some(usage), Some(lowest), Some(highest)) =
+            (self.usage(limit), firsts.iter().min(), firsts.iter().max())
         else {
             return Ok(victims);
         };
         // Aim 2% below the tablet's share of the quota, so that not every write triggers another eviction.
         let excess_bytes = usage.bytes.saturating_sub(usage.share_bytes - usage.share_bytes / 50);
         let rank_max = hand.rank_max(excess_bytes, usage.bytes);
-        let first = data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() });
         // All rows of a one-slot namespace share one prefix.
-        let prefix = if namespace.tag().is_some() { &first[..] } else { &[KIND_DATA] };
+        let (start, end) = match limit.name().tag() {
+            Some(_) => (lowest.clone(), prefix_end(highest)),
+            None => (vec![KIND_DATA], prefix_end(&[KIND_DATA])),
+        };
         let (mut visited, mut read_bytes, mut is_enough) = (0, 0, false);
         while !is_enough {
-            let (from, mut skipped) = (std::mem::take(&mut hand.from).max(prefix.to_vec()), 0);
-            try_scan_range(&self.own(rows), &from, &prefix_end(prefix), |row, value| {
+            let (from, mut skipped) = (std::mem::take(&mut hand.from).max(start.clone()), 0);
+            try_scan_range(&self.own(rows), from.as_slice().min(&end), &end, |row, value| {
                 is_enough =
                     visited == ROWS_MAX || read_bytes >= READ_MAX_BYTES || victims.bytes >= excess_bytes;
                 if is_enough {
@@ -164,17 +176,18 @@ impl Tablet {
                 }
                 (visited, read_bytes) = (visited + 1, read_bytes + value.len());
                 let (name, key) = split_data_row(row)?;
-                if name != namespace.as_str() {
+                let Some(&(namespace, state)) = limited.iter().find(|(own, _)| own.as_str() == name) else {
                     skipped += 1;
                     if skipped == SKIPPED_ROWS_MAX {
-                        hand.from = next_of_namespace(row, &first);
+                        let next = firsts.iter().map(|first| next_of_namespace(row, first));
+                        hand.from = next.min().unwrap_or_default();
                     }
                     return Ok(skipped < SKIPPED_ROWS_MAX);
-                }
+                };
                 skipped = 0;
                 let (version, expires_at_ms, value_bytes) = peek_record(value)?;
                 let fingerprint = fingerprint(name, key);
-                let rank = match quota.policy {
+                let rank = match limit.quota.policy {
                     Policy::Lru => Some(peek_modified_ms(value).max(read_ms(fingerprint))),
                     Policy::Ttl => expires_at_ms,
                     Policy::Refuse => None,
@@ -186,7 +199,8 @@ impl Tablet {
                     Some(rank) if Some(rank) <= rank_max => {
                         victims.bytes += ROW_OVERHEAD_BYTES + (key.len() + value_bytes) as u64;
                         let act = Act::Key(KeyAct::Evict { version, expires_at_ms });
-                        victims.operations.push(Operation { key: Bytes::copy_from_slice(key), act });
+                        let operation = Operation { key: Bytes::copy_from_slice(key), act };
+                        victims.operations.push((namespace.clone(), operation));
                     }
                     Some(rank) => hand.add_to_sample(fingerprint, rank),
                     None => {}

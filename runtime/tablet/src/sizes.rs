@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
-use dkc_kv::quota::Quota;
+use dkc_kv::quota::Limit;
 
 use crate::Tablet;
 use crate::eviction::Usage;
@@ -66,8 +66,8 @@ impl NamespaceSizes {
     }
 
     /// See [`Tablet::usage`].
-    pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
-        let state = self.namespaces.get(namespace).filter(|_| !self.is_recounting)?;
-        Usage::of(namespace, state, &self.slots, quota)
+    pub fn usage(&self, limit: &Limit) -> Option<Usage> {
+        let states = limit.namespaces().iter().filter_map(|name| self.namespaces.get(name));
+        Usage::of(limit, states, &self.slots).filter(|_| !self.is_recounting)
     }
 }

@@ -41,7 +41,7 @@ use crate::words::syntax::{Context, Mark, Outline, Syntax};
 const REGISTER: &str = "register app";
 const MODIFY: &str = "modify app";
 const GENERATED: &str = "dkc generates a password, or reads it with --password-file or --password-env";
-const QUOTA_HELP: &str = "Limit its keys in Redis database 0 to SIZE, or none. At the limit, refuse rejects writes (the default), and lru \
+const QUOTA_HELP: &str = "Limit its keys in all databases to SIZE, or none. At the limit, refuse rejects writes (the default), and lru \
                           and ttl evict keys";
 
 // The words that identify an application.

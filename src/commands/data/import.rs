@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::Namespace;
 use dkc_base::units::format_size;
-use dkc_kv::quota::Policy;
+use dkc_kv::quota::{Limit, Policy};
 use dkc_platform::retry::Retry;
 
 use self::batches::Import;
@@ -200,7 +200,7 @@ async fn check_room(
 fn warn_of_quota(session: &Session, server: &Server) -> Result<bool, CommandError> {
     let Server { cluster, namespace, .. } = server;
     let quotas = super::namespaces::quotas(&session.inventory()?, cluster);
-    let Some(quota) = quotas.get(namespace) else { return Ok(false) };
+    let Some(Limit { quota, .. }) = Limit::of(namespace, &quotas) else { return Ok(false) };
     let effect = match quota.policy {
         Policy::Lru => "keys are evicted, including those that it has now",
         Policy::Ttl => "expiring keys are evicted, or writes are refused",

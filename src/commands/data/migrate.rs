@@ -18,6 +18,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::forecast::Growth;
+use dkc_kv::quota::{Limit, Quotas};
 use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
@@ -295,20 +296,23 @@ async fn admit(
         return target.admit(session, growth).await;
     }
     // Both sides can never be equal if a quota evicts keys.
-    let excess =
-        |database: &DatabaseToMigrate| describe_excess(database, target.quota_bytes(&database.namespace)?);
-    fail_for_causes(databases.iter().filter_map(excess).collect())?;
+    fail_for_causes(describe_excesses(databases, &target.quotas()))?;
     // The present keys are deleted anyway, for which the migration asks its own question.
     target.risks(growth)?.impact.iter().for_each(|line| session.ui.warn(line));
     Ok(())
 }
 
-/// Describes a database that is larger than the quota of its namespace.
-fn describe_excess(database: &DatabaseToMigrate, quota_bytes: u64) -> Option<String> {
-    let (size, quota, namespace) =
-        (format_size(database.bytes), format_size(quota_bytes), &database.namespace);
-    (database.bytes > quota_bytes)
-        .then(|| format!("the keys need about {size}, but namespace {namespace} has a quota of {quota}"))
+/// Describes each quota that is smaller than the databases that it counts.
+fn describe_excesses(databases: &[DatabaseToMigrate], quotas: &Quotas) -> Vec<String> {
+    let excess = |(name, quota): (&Namespace, &_)| {
+        let limit = Limit::new(name, *quota, quotas);
+        let counted = databases.iter().filter(|database| limit.namespaces().contains(&database.namespace));
+        let (bytes, most) = (counted.map(|database| database.bytes).sum(), limit.quota.bytes_max);
+        let (size, quota) = (format_size(bytes), format_size(most));
+        (bytes > most)
+            .then(|| format!("the keys need about {size}, but namespace {name} has a quota of {quota}"))
+    };
+    quotas.iter().filter_map(excess).collect()
 }
 
 fn fail_for_causes(causes: Vec<String>) -> Result<(), CommandError> {
@@ -568,8 +572,8 @@ fn show_dry_run(session: &Session, cluster: &ClusterName, preview: &Preview) -> 
         session
             .ui
             .say(&format!("would move {keys} of database {} into namespace {namespace}", database.number));
-        causes.extend(quotas.get(namespace).and_then(|quota| describe_excess(database, quota.bytes_max)));
     }
+    causes.extend(describe_excesses(&preview.databases, &quotas));
     if !preview.at_risk.is_empty() {
         let warning = loss_warning(&preview.at_risk, preview.is_resuming);
         session.ui.warn(&format!("{warning}. In a script, confirm that with --confirm {cluster}"));

@@ -8,7 +8,7 @@ use dkc_cluster::control::DataRequest;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::twins::MovedNamespace;
 use dkc_kv::Reply;
-use dkc_kv::quota::Quota;
+use dkc_kv::quota::{Limit, Quota};
 use serde::Serialize;
 
 use super::server::{Server, word};
@@ -28,6 +28,9 @@ struct NamespaceRow {
     /// The size of one copy of the keys and values.
     bytes: u64,
     quota: Option<Quota>,
+    /// The namespace whose quota this database shares.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quota_of: Option<Namespace>,
     pairs: Vec<PairRow>,
 }
 
@@ -77,7 +80,9 @@ pub(crate) async fn listing(session: &Session, cluster: &ClusterName) -> Result<
         };
         let (quota, pairs) = (quotas.get(&namespace).copied(), pairs.remove(&namespace).unwrap_or_default());
         if records > 0 || quota.is_some() || !pairs.is_empty() {
-            let row = NamespaceRow { namespace, keys: records, bytes, quota, pairs };
+            let quota_of =
+                Limit::of(&namespace, &quotas).filter(|_| quota.is_none()).map(|it| it.name().clone());
+            let row = NamespaceRow { namespace, keys: records, bytes, quota, quota_of, pairs };
             listing.push(cells(&row), row);
         }
     }
@@ -98,7 +103,7 @@ fn cells(row: &NamespaceRow) -> Vec<String> {
         row.namespace.to_string(),
         row.keys.to_string(),
         numbers::bytes(row.bytes),
-        quota.unwrap_or_default(),
+        quota.or(row.quota_of.as_ref().map(|name| format!("that of {name}"))).unwrap_or_default(),
         pairs,
     ]
 }

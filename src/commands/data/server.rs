@@ -262,8 +262,8 @@ pub(crate) async fn evicted_count(session: &Session, server: &Server) -> Option<
         else {
             return None;
         };
-        let quotas = status.server()?.quotas.iter().filter(|quota| quota.namespace == *namespace);
-        Some(quotas.map(|quota| quota.evicted).sum::<u64>())
+        let limiting = dkc_cluster::control::QuotaStatus::limiting(&status.server()?.quotas, namespace);
+        Some(limiting.map_or(0, |part| part.evicted))
     });
     join_all(each).await.into_iter().sum()
 }

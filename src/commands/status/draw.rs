@@ -100,8 +100,9 @@ pub(crate) fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String 
     let mut text = screen(&cluster.name, &cluster.verdict(), &problems);
     for QuotaStatus { namespace, quota, bytes, evicted } in &cluster.quotas {
         let (used, most) = (numbers::bytes(*bytes), numbers::bytes(quota.bytes_max));
+        let databases = if quota.all_databases { " with its databases" } else { "" };
         text += &format!(
-            "  namespace {namespace}: {used} of {most} ({}), {evicted} keys evicted\n",
+            "  namespace {namespace}{databases}: {used} of {most} ({}), {evicted} keys evicted\n",
             quota.policy
         );
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use dkc_archive::growth::exceeds_shown;
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_base::ordering::Gather;
+use dkc_base::ordering::{Gather, Order};
 use dkc_cluster::control::QuotaStatus;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::Plan;
 use dkc_inventory::planning::forecast::Growth;
 use dkc_inventory::ring_facts::RingFacts;
-use dkc_kv::quota::Policy;
+use dkc_kv::quota::{Limit, Policy, Quotas};
 
 use super::loss;
 use super::observe::observe_scope;
@@ -54,9 +54,11 @@ impl LoadTarget {
         !self.quotas.is_empty()
     }
 
-    /// Returns the largest quota that a server enforces for the namespace.
-    pub(crate) fn quota_bytes(&self, namespace: &Namespace) -> Option<u64> {
-        self.quotas.iter().filter(|part| part.namespace == *namespace).map(|part| part.quota.bytes_max).max()
+    /// Returns the largest quotas that the servers enforce for the namespaces.
+    pub(crate) fn quotas(&self) -> Quotas {
+        let mut parts = self.quotas.clone();
+        parts.order_by_key(|part| part.quota.bytes_max);
+        QuotaStatus::quotas_in(&parts)
     }
 
     /// Returns the size of the present keys that a quota could evict.
@@ -105,9 +107,14 @@ pub(crate) fn reported_quotas(
     cluster: &ClusterName,
     namespaces: &[Namespace],
 ) -> Option<Vec<QuotaStatus>> {
-    let parts =
-        RingFacts::of(inventory, observed, cluster)?.statuses.into_iter().flat_map(|status| &status.quotas);
-    Some(parts.filter(|part| namespaces.contains(&part.namespace)).cloned().collect())
+    let mut parts = Vec::new();
+    for status in RingFacts::of(inventory, observed, cluster)?.statuses {
+        let all = QuotaStatus::quotas_in(&status.quotas);
+        let limits = Vec::from_iter(namespaces.iter().filter_map(|namespace| Limit::of(namespace, &all)));
+        let is_used = |part: &&QuotaStatus| limits.iter().any(|limit| *limit.name() == part.namespace);
+        parts.extend(status.quotas.iter().filter(is_used).cloned());
+    }
+    Some(parts)
 }
 
 fn evictable_bytes(quotas: &[QuotaStatus]) -> u64 {

@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_base::units::format_size;
-use dkc_cluster::config::{Pair, PasswordHash};
+use dkc_cluster::config::{Pair, PasswordHash, Protocol};
 use dkc_kv::quota::{self, Quota};
 
 use super::App;
@@ -10,6 +10,7 @@ use super::register::set_tls;
 use crate::edit::pair::{ModifyPair, OldPassword, modify_pair};
 use crate::edit::{Change, EditError, EditOutcome};
 use crate::wanted::model::Inventory;
+use crate::wanted::protection::owns_databases;
 
 /// Removes all pairs of the application's namespace. Also returns the slaves that have no others. These keep
 /// their pairs until a plan has removed them.
@@ -31,33 +32,53 @@ pub fn unregister_app(inventory: &Inventory, app: &App) -> (EditOutcome, Vec<Sla
 pub fn parse_app_quota(text: &str) -> Result<Quota, String> {
     let policy = if text.contains(':') { "" } else { ":refuse" };
     let usage = || format!("a quota is SIZE or SIZE:POLICY, as in 2GiB:lru, not {text}");
-    if text.contains([',', ';', '=']) || text.matches(':').count() > 1 {
+    if text.contains([',', ';', '=']) || text.trim_end_matches(":all").matches(':').count() > 1 {
         return Err(usage());
     }
     quota::parse(&format!("app:{text}{policy}"))?.into_values().next().ok_or_else(usage)
 }
 
 /// Sets or removes the quota of the application's namespace, and keeps all other quotas. The cluster's
-/// standby or primary, `partner`, gets the same one, because either may serve the application.
+/// standby or primary, `partner`, gets the same one, because either may serve the application. A new quota
+/// counts all databases. An existing one is widened only on request, because it may evict their keys.
 pub fn set_app_quota(
     inventory: &Inventory,
     app: &App,
     partner: Option<&ClusterName>,
     quota: Option<Quota>,
 ) -> EditOutcome {
-    let mut after = inventory.clone();
+    let (mut after, mut lines, name) = (inventory.clone(), Vec::new(), &app.namespace);
+    let present = inventory.quotas_of(&app.cluster).remove(name);
+    let can_share = owns_databases(&Vec::from_iter(inventory.pairs_of(&app.cluster)), name);
+    let quota = quota.map(|typed| {
+        let is_wanted = typed.all_databases || present.is_none_or(|old| old.all_databases);
+        Quota { all_databases: can_share && is_wanted, ..typed }
+    });
     for cluster in partner.into_iter().chain([&app.cluster]) {
         after.change_quotas(cluster, |quotas| {
             quotas.remove(&inventory.serving_namespace(cluster, &app.namespace));
             quotas.extend(quota.map(|quota| (app.namespace.clone(), quota)));
         });
     }
-    let policies = inventory.quotas_of(&app.cluster).remove(&app.namespace).zip(quota);
-    let line = policies.filter(|(old, new)| old.policy != new.policy).map(|(old, new)| {
-        let (name, old, new) = (&app.namespace, old.policy, new.policy);
-        format!("the policy of {name} changes from {old} to {new}; to keep it, write :{old} after the size")
-    });
-    EditOutcome::from(inventory, after, line.into_iter().collect())
+    if let Some((old, new)) = present.zip(quota).map(|(old, new)| (old.policy, new.policy))
+        && old != new
+    {
+        lines.push(format!(
+            "the policy of {name} changes from {old} to {new}; to keep it, write :{old} after the size"
+        ));
+    }
+    if let Some(quota) = quota.filter(|_| app.protocol(inventory) == Some(Protocol::Redis)) {
+        lines.push(match (quota.all_databases, can_share) {
+            (true, _) => format!("the Redis databases of {name} share the quota"),
+            (false, true) => {
+                format!("the quota counts only database 0 of {name}; for all of them: --quota {quota}:all")
+            }
+            (false, false) => {
+                format!("the quota counts only database 0 of {name}, because a pair names another one")
+            }
+        });
+    }
+    EditOutcome::from(inventory, after, lines)
 }
 
 /// Gives a standby the quotas of the primary that it is about to replace. There is a line for each change.

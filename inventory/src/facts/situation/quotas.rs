@@ -7,12 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_base::ordering::Gather;
-use dkc_cluster::control::ServerStatus;
+use dkc_cluster::control::{QuotaStatus, ServerStatus};
 use dkc_cluster::ring::{RingMap, SLOTS, SlotId, slot_of};
-use dkc_kv::quota::{Policy, Quota};
+use dkc_kv::quota::{Limit, Policy, Quota};
 
 use crate::facts::ring_facts::RingFacts;
-use crate::wanted::twins::spell_quotas;
 
 /// What a quota counts for each key besides its name and value (`ROW_OVERHEAD_BYTES` of `dkc-tablet`).
 pub(crate) const KEY_OVERHEAD_BYTES: u64 = 48;
@@ -69,8 +68,8 @@ pub(crate) struct Quotas {
     /// Each server enforces its own quotas in the tablets that it leads. The servers that the plan
     /// reconfigures come last.
     by_server: Vec<(NodeId, BTreeMap<Namespace, Quota>)>,
-    /// Servers report the size only of a namespace that has a quota.
-    reported: BTreeMap<Namespace, u64>,
+    /// Servers report a size only for the namespaces that a quota counts together.
+    reported: BTreeMap<Vec<Namespace>, u64>,
     /// The size of all other namespaces together.
     unreported_bytes: u64,
     restored: BTreeMap<Namespace, RestoreEffect>,
@@ -136,8 +135,12 @@ impl Quotas {
     /// Sums the servers' reports. Each server reports only the tablets that it leads.
     pub(crate) fn from_reports(facts: &RingFacts<'_>) -> Quotas {
         let mut quotas = Quotas::default();
-        for part in facts.statuses.iter().flat_map(|status| &status.quotas) {
-            *quotas.reported.entry(part.namespace.clone()).or_default() += part.bytes;
+        for report in facts.statuses.iter().map(|status| &status.quotas) {
+            let all = QuotaStatus::quotas_in(report);
+            for part in report {
+                let counted = Limit::new(&part.namespace, part.quota, &all).namespaces().to_vec();
+                *quotas.reported.entry(counted).or_default() += part.bytes;
+            }
         }
         let mut tablets = BTreeMap::<TabletId, u64>::new();
         for replica in facts.statuses.iter().flat_map(|status| &status.tablets) {
@@ -151,8 +154,7 @@ impl Quotas {
 
     /// Records the quotas that a server reports. It need not have joined the ring yet.
     pub(crate) fn observe(&mut self, server: NodeId, status: &ServerStatus) {
-        let quotas = status.quotas.iter().map(|part| (part.namespace.clone(), part.quota));
-        self.by_server.push((server, quotas.gather()));
+        self.by_server.push((server, QuotaStatus::quotas_in(&status.quotas)));
     }
 
     pub(crate) fn enforce(&mut self, server: NodeId, quotas: BTreeMap<Namespace, Quota>) {
@@ -160,12 +162,10 @@ impl Quotas {
         self.by_server.push((server, quotas));
     }
 
-    /// Returns whether the namespace refuses writes when it is full.
-    pub(crate) fn refuses(&self, namespace: &Namespace) -> bool {
-        self.by_server
-            .iter()
-            .filter_map(|(_, quotas)| quotas.get(namespace))
-            .any(|quota| quota.policy == Policy::Refuse)
+    /// Returns the name of the namespace's quota, if that refuses writes when it is full.
+    pub(crate) fn refusing(&self, namespace: &Namespace) -> Option<Namespace> {
+        let mut limits = self.by_server.iter().filter_map(|(_, quotas)| Limit::of(namespace, quotas));
+        Some(limits.find(|limit| limit.quota.policy == Policy::Refuse)?.name().clone())
     }
 
     /// Stores the records of a restore in the tablets of `ring`.
@@ -202,29 +202,49 @@ impl Quotas {
             .iter()
             .filter(|(server, _)| members.as_ref().is_none_or(|members| members.contains(server)))
             .map(|(_, quotas)| quotas);
-        let mut in_force = BTreeMap::<&Namespace, &Quota>::new();
+        let mut in_force = BTreeMap::<Namespace, Quota>::new();
         for (namespace, quota) in of_members.clone().rev().flatten() {
-            let known = in_force.entry(namespace).or_insert(quota);
+            let known = in_force.entry(namespace.clone()).or_insert(*quota);
             if quota.policy == known.policy && quota.bytes_max < known.bytes_max {
-                *known = quota;
+                *known = *quota;
             }
         }
         let excess = |(namespace, quota): (&Namespace, &Quota)| {
-            let mut excess = self.measure(namespace, *quota, self.predates_trees && has_trees);
+            let limit = Limit::new(namespace, *quota, &in_force);
+            let mut excess = self.measure(&limit, self.predates_trees && has_trees);
             excess.differing_servers =
                 of_members.clone().filter(|quotas| quotas.get(namespace) != Some(quota)).count();
             (excess.needed_bytes > quota.bytes_max).then(|| (namespace.clone(), excess))
         };
-        in_force.into_iter().filter_map(excess).gather()
+        in_force.iter().filter_map(excess).gather()
     }
 
-    fn measure(&self, namespace: &Namespace, quota: Quota, is_converted: bool) -> Excess {
+    /// Returns the present size of these namespaces, and whether that is only an upper bound.
+    fn present(&self, namespaces: &[Namespace]) -> (u64, bool) {
+        let (mut exact, mut bound, mut unreported) = (0, 0, Vec::from_iter(namespaces));
+        for (counted, bytes) in &self.reported {
+            match counted.iter().filter(|name| namespaces.contains(name)).count() {
+                0 => continue,
+                common if common == counted.len() => exact += bytes,
+                _ => bound += bytes,
+            }
+            unreported.retain(|name| !counted.contains(name));
+        }
+        bound += if unreported.is_empty() { 0 } else { self.unreported_bytes };
+        (exact + bound, bound > 0)
+    }
+
+    fn measure(&self, limit: &Limit, is_converted: bool) -> Excess {
+        let (namespace, quota) = (limit.name(), limit.quota);
         let margin_percent = if namespace.tag().is_some() { 0 } else { IMBALANCE_PERCENT };
         let with_margin = |bytes: u64| bytes + bytes / 100 * margin_percent;
-        let reported = self.reported.get(namespace).copied();
-        let present = reported.unwrap_or(self.unreported_bytes);
-        let is_bound = reported.is_none() && present > 0;
-        let restored = self.restored.get(namespace);
+        let (present, is_bound) = self.present(limit.namespaces());
+        let restored = limit.namespaces().iter().filter_map(|name| self.restored.get(name).copied()).reduce(
+            |sum, more| RestoreEffect {
+                bytes: sum.bytes + more.bytes,
+                needed_bytes: sum.needed_bytes + more.needed_bytes,
+            },
+        );
         let bytes = present.saturating_add_signed(restored.map_or(0, |item| item.bytes));
         let cause = if self.is_copied { Cause::Standby } else { Cause::Present };
         let unchanged =
@@ -257,5 +277,5 @@ pub(crate) fn raised_quotas<'a>(
         let quota = configured.entry(namespace.clone()).or_insert(excess.quota);
         quota.bytes_max = quota.bytes_max.max(excess.needed_bytes.next_multiple_of(1 << 20));
     }
-    format!("quotas='{}'", spell_quotas(&configured))
+    format!("quotas='{}'", dkc_kv::quota::spell(&configured))
 }

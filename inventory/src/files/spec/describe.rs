@@ -56,7 +56,7 @@ pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, E
         ("hosts", Document::Map(hosts.collect())),
         ("servers", Document::List(servers.collect())),
         ("parameters", Document::Map(parameter_fields(inventory, cluster, &apps))),
-        (QUOTAS, Document::Map(quota_fields(inventory, cluster, &is_app))),
+        (QUOTAS, Document::Map(quota_fields(inventory, cluster, &apps))),
         ("apps", Document::Map(apps.iter().map(app).collect())),
         ("slaves", Document::List(slaves.iter().filter_map(slave).collect())),
         ("backup", Document::Map(backup)),
@@ -112,12 +112,14 @@ fn parameter_fields(inventory: &Inventory, cluster: &Cluster, apps: &[DescribedA
     chosen.into_iter().filter(|(name, _)| name != QUOTAS).map(spelled).collect()
 }
 
-fn quota_fields(inventory: &Inventory, cluster: &Cluster, is_app: &dyn Fn(&Namespace) -> bool) -> Fields {
+fn quota_fields(inventory: &Inventory, cluster: &Cluster, apps: &[DescribedApp<'_>]) -> Fields {
     let all = inventory.parameters_of(cluster).and_then(|parameters| parameters.quotas()).unwrap_or_default();
-    let entries = all.into_iter().filter(|(namespace, _)| !is_app(namespace)).map(|(namespace, quota)| {
+    let others = all.into_iter().filter(|(name, quota)| !apps.iter().any(|app| app.expresses(name, *quota)));
+    let entries = others.map(|(namespace, quota)| {
         let size = ("size".to_owned(), Unit::Bytes.spell(quota.bytes_max).into());
         let policy = ("policy".to_owned(), quota.policy.to_string().into());
-        (namespace.to_string(), Document::Map(vec![size, policy]))
+        let shared = quota.all_databases.then(|| ("all_databases".to_owned(), true.into()));
+        (namespace.to_string(), Document::Map([size, policy].into_iter().chain(shared).collect()))
     });
     entries.collect()
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, Namespace};
-use dkc_base::units::Unit;
 use dkc_cluster::config::{Emulation, Pair, Protocol};
+use dkc_kv::quota::Quota;
 
 use crate::wanted::model::Inventory;
 use crate::wanted::protection::has_database;
@@ -75,12 +75,20 @@ fn has_only_app_options(pair: &Pair) -> bool {
 }
 
 impl DescribedApp<'_> {
+    /// Returns whether the field `quota` gives the application this quota.
+    pub(super) fn expresses(&self, namespace: &Namespace, quota: Quota) -> bool {
+        *namespace == self.pair.namespace && quota.all_databases == (self.pair.protocol == Protocol::Redis)
+    }
+
     pub(super) fn fields(&self, inventory: &Inventory, cluster: &ClusterName) -> Vec<(String, Document)> {
         let (pair, text) = (self.pair, |text: &str| Document::from(text.to_owned()));
         let is_redis = pair.protocol == Protocol::Redis;
         let password = Document::Map(vec![("env".into(), text(&self.variable))]);
         let parameters = inventory.parameters_of(&inventory.clusters[cluster]).unwrap_or_default();
-        let quota = inventory.quotas_of(cluster).remove(&pair.namespace);
+        let quota = inventory
+            .quotas_of(cluster)
+            .remove(&pair.namespace)
+            .filter(|it| self.expresses(&pair.namespace, *it));
         let sentinel =
             if let Some(Emulation::Sentinel(name)) = &pair.emulate { Some(text(name)) } else { None };
         let certificate = pair.certificate.as_ref().and_then(|files| serde_yaml::to_value(files).ok());
@@ -93,7 +101,7 @@ impl DescribedApp<'_> {
             ("password", Some(if pair.password_sha256.is_some() { password } else { false.into() })),
             ("tls", pair.password_sha256.filter(|_| !parameters.allows_no_tls(pair)).map(|_| true.into())),
             ("certificate", certificate.map(Document::from)),
-            ("quota", quota.map(|it| format!("{}:{}", Unit::Bytes.spell(it.bytes_max), it.policy).into())),
+            ("quota", quota.map(|it| Quota { all_databases: false, ..it }.to_string().into())),
         ];
         fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }

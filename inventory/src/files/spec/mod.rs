@@ -34,7 +34,7 @@ use serde::{Deserialize, Deserializer};
 use crate::edit::{MisnamedQuota, parse_app_quota};
 use crate::files::yaml::{Expand, Source, Tree, YamlError, parse_bool};
 use crate::wanted::model::Overrides;
-use crate::wanted::twins::spell_quotas;
+use crate::wanted::protection::owns_databases;
 use crate::wording::error_ids;
 use crate::wording::problem::{Problem, ProblemKind};
 
@@ -116,6 +116,8 @@ pub struct LoginSpec {
 struct QuotaSpec {
     size: Setting,
     policy: String,
+    #[serde(default)]
+    all_databases: bool,
 }
 
 /// Slaves with the same pairs, one on each of the hosts.
@@ -240,10 +242,15 @@ fn parse_source(at: &Source<'_>, names: Expand<'_>) -> Result<ClusterSpec, YamlE
 fn quota_missed_by_one_slot(spec: &ClusterSpec) -> Option<MisnamedQuota> {
     let limited = Parameters::with_overrides(&spec.parameters).ok()?.quotas().ok()?.into_keys().gather();
     let pairs = || spec.slaves.iter().flat_map(|slave| &slave.pairs);
-    let of_apps = spec.apps.iter().filter_map(|(name, app)| Some(app.open_pair(name).ok()?.namespace));
-    let used = pairs().filter_map(|pair| Some(pair.pair().ok()?.namespace)).chain(of_apps).gather();
+    let used = all_pairs(spec).into_iter().map(|pair| pair.namespace).gather();
     let found = MisnamedQuota::among(&limited, &used);
     found.into_iter().find(|quota| pairs().any(|pair| pair.namespace == quota.named))
+}
+
+/// Returns the valid pairs of the slaves and the applications.
+fn all_pairs(spec: &ClusterSpec) -> Vec<dkc_cluster::config::Pair> {
+    let of_slaves = spec.slaves.iter().flat_map(|slave| &slave.pairs).filter_map(|pair| pair.pair().ok());
+    of_slaves.chain(spec.apps.iter().filter_map(|(name, app)| app.open_pair(name).ok())).collect()
 }
 
 /// Converts a value to the kind that its parameter has. A parameter has no Rust type that could decide this
@@ -269,21 +276,29 @@ fn convert_setting_kind(name: &str, value: &mut Setting) {
 fn joined_quotas(tree: &Tree<'_>, spec: &ClusterSpec) -> Result<Option<String>, YamlError> {
     let mut entries = Vec::new();
     for (name, quota) in &spec.quotas {
-        let entry = format!("{name}:{}:{}", quota.size, quota.policy);
+        let entry = format!(
+            "{name}:{}:{}{}",
+            quota.size,
+            quota.policy,
+            if quota.all_databases { ":all" } else { "" }
+        );
         let single_entry = Overrides::from([(QUOTAS.to_owned(), Setting::Text(entry.clone()))]);
         Parameters::with_overrides(&single_entry)
             .map_err(|message| tree.error(&[QUOTAS, name.as_str()], message))?;
         entries.push(entry);
     }
+    let pairs = all_pairs(spec);
+    let pairs = Vec::from_iter(&pairs);
     for (name, app) in &spec.apps {
         let Some(written) = &app.quota else { continue };
         let error = |message| tree.error(&["apps", name, "quota"], message);
-        let (quota, [namespace, _]) =
+        let (mut quota, [namespace, _]) =
             (parse_app_quota(&written.to_string()).map_err(error)?, app.namespaces(name).map_err(error)?);
         if spec.quotas.contains_key(namespace.as_str()) {
             return Err(error(format!("{namespace} also has an entry under quotas; keep one of the two")));
         }
-        entries.push(spell_quotas(&[(namespace, quota)].into()));
+        quota.all_databases = owns_databases(&pairs, &namespace);
+        entries.push(format!("{namespace}:{quota}"));
     }
     Ok((!entries.is_empty()).then(|| entries.join(",")))
 }

@@ -202,7 +202,7 @@ impl Forecast<'_> {
                 };
                 quotas.restore(restored, ring.map());
                 let bytes = restored.disk_bytes(ring.data_bytes());
-                let undone = restored.undone.iter().filter(|item| quotas.refuses(item)).cloned().gather();
+                let undone = restored.undone.iter().filter_map(|item| quotas.refusing(item)).gather();
                 self.cluster(name).timeline.undone = undone;
                 self.store(name, bytes);
             }

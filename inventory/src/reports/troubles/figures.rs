@@ -11,7 +11,6 @@ use dkc_cluster::control::Figures;
 use super::{DiagnosisContext, Kind, Problem, Severity};
 use crate::facts::ring_facts::amount;
 use crate::wanted::model::{NodeName, Server};
-use crate::wanted::twins::spell_quotas;
 
 /// A write that a quota has refused is reported for this long.
 const QUOTA_REFUSAL_REPORTED_S: u64 = 600;
@@ -125,7 +124,7 @@ fn full_share(context: &DiagnosisContext<'_>, namespace: &Namespace) -> Option<P
         return Some(problem.advise(format!("status -n {cluster}")));
     };
     quota.bytes_max = quota.bytes_max.saturating_mul(2);
-    let raise = format!("modify config -c {cluster} quotas='{}'", spell_quotas(&quotas));
+    let raise = format!("modify config -c {cluster} quotas='{}'", dkc_kv::quota::spell(&quotas));
     Some(problem.advise(format!("delete keys, or: {raise}, then apply config -c {cluster}")))
 }
 

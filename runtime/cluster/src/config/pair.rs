@@ -7,8 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{Emulation, PasswordHash, Protocol, SocketAccess};
 
-/// The number of databases of a Redis pair, as in Redis.
-pub const DATABASES: u32 = 16;
+pub use dkc_kv::DATABASES;
 
 /// An address on which a slave listens for applications, with its protocol, namespace and options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

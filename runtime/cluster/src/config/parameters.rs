@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use dkc_base::ids::Namespace;
 use dkc_base::ordering::Gather;
 use dkc_base::units::{Unit, UnitError};
-use dkc_kv::quota::Quota;
+use dkc_kv::quota::Quotas;
 use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT, quota};
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -286,7 +285,7 @@ parameters! {
     quotas: String = NONE.to_owned(), "", Range::Text { max_bytes: 8000 }, Dynamic,
         "Size limits of namespaces, for example `cache:2GiB:lru,jobs:500MB:refuse`. At the limit, `lru` \
          evicts the least recently used keys, `ttl` evicts the keys that expire soonest, and `refuse` \
-         refuses writes.";
+         refuses writes. With `:all` after the policy, the namespace's Redis databases share the limit.";
     tablet_queue_max: u32 = 16_384, "writes", number(16, 1_000_000), Dynamic,
         "Maximum number of writes queued for one tablet. Further writes are refused as busy.";
     log_segment_bytes: u64 = 64 * MIB, "bytes", number(2 * MIB, 1024 * MIB), Dynamic,
@@ -560,7 +559,7 @@ impl Parameters {
     }
 
     /// Returns the quota of each namespace that has one. This cannot fail for validated parameters.
-    pub fn quotas(&self) -> Result<BTreeMap<Namespace, Quota>, String> {
+    pub fn quotas(&self) -> Result<Quotas, String> {
         quota::parse(unless_none(&self.quotas).unwrap_or_default())
     }
 

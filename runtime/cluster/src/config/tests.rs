@@ -550,4 +550,6 @@ fn a_joining_slave_of_the_previous_release_can_read_the_parameters() {
     assert!(Vocabulary::PREVIOUS.reads(&file(&parameters)));
     parameters.quotas = "cache:1GiB:lru".into();
     assert_eq!(serde_yaml::from_str::<Parameters>(&parameters.for_joining_slave()).unwrap(), parameters);
+    parameters.quotas = "cache:1GiB:lru:all".into();
+    assert!(Vocabulary::PREVIOUS.reads(&file(&parameters)));
 }

@@ -6,6 +6,7 @@
 //!
 //! *Invariant:* a field that appears in none of the lists below belongs to the newest vocabulary.
 
+use dkc_kv::quota;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_yaml::Value;
 
@@ -100,6 +101,8 @@ const PREVIOUS_PAIR_FIELDS: &[&str] = &[
     "atomic",
 ];
 
+const QUOTAS: &str = "quotas";
+
 impl Vocabulary {
     /// The vocabulary of a program that does not report one.
     pub const UNREPORTED: Vocabulary = Vocabulary(1);
@@ -117,10 +120,19 @@ impl Vocabulary {
     /// does not know the hold of its own formats, and does not need it.
     pub fn has_setting(self, name: &str, value: &Setting) -> bool {
         self >= Vocabulary::NEWEST
-            || ALWAYS_WRITTEN.contains(&name)
+            || (ALWAYS_WRITTEN.contains(&name) && self.nearest_setting(name, value).is_none())
             || (self.is_supported()
                 && PREVIOUS_OPTIONAL.contains(&name)
                 && (name != FormatHold::PARAMETER || value.to_string() != FormatHold::PREVIOUS.release()))
+    }
+
+    /// Returns the value that a program gets instead of one that it cannot read, if it must not lose the
+    /// whole parameter. The previous release limits only database 0 of a namespace.
+    pub fn nearest_setting(self, name: &str, value: &Setting) -> Option<Setting> {
+        let text = (self < Vocabulary::NEWEST && name == QUOTAS).then(|| value.to_string())?;
+        let mut all = quota::parse(&text).ok().filter(|all| all.values().any(|quota| quota.all_databases))?;
+        all.values_mut().for_each(|quota| quota.all_databases = false);
+        Some(Setting::Text(quota::spell(&all)))
     }
 
     /// Returns the fields of a file's pairs that this vocabulary lacks, such as `upstream.address`.
@@ -178,6 +190,11 @@ impl Parameters {
             .iter()
             .filter(|row| ALWAYS_WRITTEN.contains(&row.name))
             .for_each(|row| row.copy(self, &mut sent));
+        if let Some(nearest) =
+            Vocabulary::PREVIOUS.nearest_setting(QUOTAS, &Setting::Text(self.quotas.clone()))
+        {
+            sent.quotas = nearest.to_string();
+        }
         sent.to_yaml()
     }
 }
@@ -194,6 +211,11 @@ impl NodeConfig {
         }
         let mut file = self.to_value();
         if let Some(Value::Mapping(parameters)) = file.get_mut("parameters") {
+            if let Some(nearest) =
+                vocabulary.nearest_setting(QUOTAS, &Setting::Text(self.parameters.quotas.clone()))
+            {
+                parameters.insert(QUOTAS.into(), nearest.to_string().into());
+            }
             parameters.retain(|name, value| vocabulary.has_entry(name, value));
         }
         match &vocabulary.unknown_pair_fields(&file)[..] {
@@ -220,13 +242,14 @@ mod tests {
         let readers =
             |file: &str| [Vocabulary(9), Vocabulary::PREVIOUS, Vocabulary::NEWEST].map(|it| it.reads(file));
         for known in [
-            "parameters: {hold_formats: 0.4.0, pipelines_by_slot: a, heartbeat_ms: 60}",
+            "parameters: {hold_formats: 0.4.0, pipelines_by_slot: a, heartbeat_ms: 60, quotas: 'all:1GiB:lru'}",
             "role: {slave: {pairs: [{atomic: true, upstream_access: {seeds: []}}]}}",
         ] {
             assert_eq!(readers(known), [false, true, true], "{known}");
         }
         for later in [
             "parameters: {later: 1}",
+            "parameters: {quotas: 'a:1GiB:lru:all'}",
             "parameters: {hold_formats: 0.5.0}",
             "role: {slave: {pairs: [{later: 1}]}}",
             "role: {slave: {pairs: [{upstream: {later: 1}}]}}",

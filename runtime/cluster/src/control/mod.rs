@@ -849,6 +849,19 @@ pub struct QuotaStatus {
     pub evicted: u64,
 }
 
+impl QuotaStatus {
+    /// Returns the quotas that one server has reported.
+    pub fn quotas_in(report: &[QuotaStatus]) -> dkc_kv::quota::Quotas {
+        report.iter().map(|part| (part.namespace.clone(), part.quota)).collect()
+    }
+
+    /// Returns the part of one server's report that counts the namespace's keys.
+    pub fn limiting<'r>(report: &'r [QuotaStatus], namespace: &Namespace) -> Option<&'r QuotaStatus> {
+        let limit = dkc_kv::quota::Limit::of(namespace, &QuotaStatus::quotas_in(report))?;
+        report.iter().find(|part| part.namespace == *limit.name())
+    }
+}
+
 /// A server's request counters since its process started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestCounters {

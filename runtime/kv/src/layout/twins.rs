@@ -5,8 +5,7 @@
 use dkc_base::ids::{BadWord, Namespace};
 use serde::{Deserialize, Serialize};
 
-/// The number of Redis databases in a family.
-const DATABASES: u32 = 16;
+use crate::DATABASES;
 
 /// The two names under which the same data can be stored.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -46,7 +46,9 @@ impl Group {
         quotas.note_write(write, || self.clock.now_ms());
         // The client of a transaction that deletes keys gets its reply before the space is free. Read the
         // parts before the usage, because a part can be resolved between the two reads.
-        let may_free = quotas.of(write.namespace()).is_some() && self.may_soon_free_space(write.namespace());
+        let may_free = quotas
+            .limit_of(write.namespace())
+            .is_some_and(|limit| self.may_soon_free_space(limit.namespaces()));
         let flushes = || matches!(write, Write::Operations(all) if all.flushes_across_tablets());
         match self.space.judge_write(&*self.services, write) {
             Verdict::Room => None,

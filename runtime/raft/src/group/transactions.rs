@@ -19,10 +19,10 @@ impl Group {
         self.proposer.lock_signals.is_stuck.store(is_stuck, Ordering::Relaxed);
     }
 
-    /// Returns whether a prepared part that only removes data from the namespace is about to be resolved.
-    pub(super) fn may_soon_free_space(&self, namespace: &Namespace) -> bool {
+    /// Returns whether a prepared part that only removes data from the namespaces is about to be resolved.
+    pub(super) fn may_soon_free_space(&self, namespaces: &[Namespace]) -> bool {
         let frees = |all: &Transactions| {
-            all.parts().any(|(_, part)| part.key.namespace == *namespace && part.only_frees())
+            all.parts().any(|(_, part)| namespaces.contains(&part.key.namespace) && part.only_frees())
         };
         self.machine.has_unfinished_transactions()
             && !self.proposer.lock_signals.is_stuck.load(Ordering::Relaxed)

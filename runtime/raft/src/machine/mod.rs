@@ -39,7 +39,7 @@ use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaStat
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
 use dkc_kv::layout::RECORDS;
-use dkc_kv::quota::Quota;
+use dkc_kv::quota::Limit;
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Capability, Read, Reply, Value, channels};
 use dkc_platform::blocking::{LongRwLock, LongWriteGuard};
@@ -563,8 +563,8 @@ impl Machine {
         Some(EvaluatedBatch { batch: only(item), ..EvaluatedBatch::default() })
     }
 
-    pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
-        self.lock_for_reading().tablet()?.usage(namespace, quota)
+    pub fn usage(&self, limit: &Limit) -> Option<Usage> {
+        self.lock_for_reading().tablet()?.usage(limit)
     }
 
     /// Returns the namespaces that the tablet serves to applications, see [`Tablet::namespaces`].
@@ -582,12 +582,7 @@ impl Machine {
     }
 
     /// Selects keys to evict, see [`Tablet::victims`]. This call reads rows, so it may block on the disk.
-    pub fn victims(
-        &self,
-        limit: (&Namespace, Quota),
-        hand: &mut EvictionHand,
-        read_ms: &dyn Fn(u64) -> u64,
-    ) -> Victims {
+    pub fn victims(&self, limit: &Limit, hand: &mut EvictionHand, read_ms: &dyn Fn(u64) -> u64) -> Victims {
         let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, limit, hand, read_ms)).ok();
         match self.lock_for_reading().tablet().and_then(victims) {
             Some(Ok(victims)) => victims,

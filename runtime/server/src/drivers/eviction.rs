@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, Namespace};
 use dkc_kv::layout::Serving;
-use dkc_kv::quota::{Policy, Quota};
+use dkc_kv::quota::{Limit, Policy};
 use dkc_kv::{Command, Operations, Write};
 use dkc_platform::concurrent::join_all;
 use dkc_platform::worker;
@@ -44,7 +44,7 @@ struct Sweep {
 }
 
 pub(crate) async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Router) {
-    let (mut sweeps, mut known) = (BTreeMap::<(GroupId, Namespace), Sweep>::new(), BTreeMap::new());
+    let (mut sweeps, mut known) = (BTreeMap::<(GroupId, Namespace), Sweep>::new(), quotas.all());
     loop {
         let groups = replicas.tablets();
         // Every tablet has all twins, and a leader has their latest state.
@@ -60,17 +60,16 @@ pub(crate) async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Ro
             groups.iter().for_each(|group| group.excess.lock().clear());
         }
         let (mut before, mut steps) = (std::mem::take(&mut sweeps), Vec::new());
-        for (group, (namespace, quota)) in
-            groups.iter().flat_map(|group| all.iter().map(move |target| (group, target)))
-        {
+        for (group, limit) in groups.iter().flat_map(|group| all.iter().map(move |limit| (group, limit))) {
+            let (namespace, quota) = (limit.name(), limit.quota);
             let id = (group.id, namespace.clone());
             let sweep = before.remove(&id).unwrap_or_default();
             let is_over = |usage: &Usage| {
                 usage.bytes > usage.share_bytes && quota.policy != Policy::Refuse && group.is_leader()
             };
-            match group.machine.usage(namespace, *quota).filter(is_over) {
+            match group.machine.usage(limit).filter(is_over) {
                 Some(usage) if sweep.rests_until.is_none_or(|until| until <= Instant::now()) => {
-                    let step = sweep.step(group, (namespace, *quota), usage, &router);
+                    let step = sweep.step(group, limit, usage, &router);
                     steps.push(async move { (id, step.await) });
                     continue;
                 }
@@ -88,27 +87,21 @@ pub(crate) async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Ro
 }
 
 impl Sweep {
-    async fn step(
-        mut self,
-        group: &Arc<Group>,
-        (namespace, quota): (&Namespace, Quota),
-        usage: Usage,
-        router: &Router,
-    ) -> Sweep {
+    async fn step(mut self, group: &Arc<Group>, limit: &Arc<Limit>, usage: Usage, router: &Router) -> Sweep {
+        let namespace = limit.name();
         let (margin, started) = (usage.share_bytes / MARGIN_DIVISOR, Instant::now());
         let excess =
             *group.excess.lock().entry(namespace.clone()).or_insert(Excess::UpTo(usage.bytes + margin));
-        let (target, name) = (group.clone(), namespace.clone());
+        let (target, limit) = (group.clone(), limit.clone());
         let searching = dkc_platform::task::spawn_blocking(move || {
-            let victims = target
-                .machine
-                .victims((&name, quota), &mut self.hand, &|key| target.tuning.quotas.read_ms(key));
+            let victims =
+                target.machine.victims(&limit, &mut self.hand, &|key| target.tuning.quotas.read_ms(key));
             (self, victims)
         });
         let Ok((mut sweep, victims)) = searching.await else { return Sweep::default() };
         sweep.round_duration += started.elapsed();
-        let evict = |operation| {
-            Command::Write(Write::Operations(Box::new(Operations::one(namespace.clone(), operation)))).into()
+        let evict = |(database, operation)| {
+            Command::Write(Write::Operations(Box::new(Operations::one(database, operation)))).into()
         };
         let outcomes = router.execute_all(victims.operations.into_iter().map(evict).collect()).await;
         if let Some(error) = outcomes.into_iter().find_map(Result::err) {

@@ -11,7 +11,7 @@ use dkc_base::units::format_size;
 use dkc_cluster::ring::{SLOTS, slot_of};
 use dkc_kv::Key;
 use dkc_kv::layout::{Serving, Twins};
-use dkc_kv::quota::{Policy, Quota};
+use dkc_kv::quota::{Limit, Policy};
 use dkc_tablet::ListedValue;
 use dkc_tablet::rows::split_data_row;
 
@@ -78,20 +78,23 @@ pub(crate) async fn compare(snapshots: &Snapshots, copier: &Copier, bounds: &Bou
 pub(crate) async fn over_quota(
     snapshots: &Snapshots,
     copier: &Copier,
-    mut quotas: BTreeMap<Namespace, Quota>,
+    limits: &[std::sync::Arc<Limit>],
 ) -> Result<Option<String>, String> {
-    quotas.retain(|name, _| name.tag().is_none() && copier.names.values().any(|to| to == name));
-    if quotas.is_empty() {
+    let is_filled = |name: &Namespace| name.tag().is_none() && copier.names.values().any(|to| to == name);
+    let limits = Vec::from_iter(limits.iter().filter(|limit| limit.namespaces().iter().any(is_filled)));
+    if limits.is_empty() {
         return Ok(None);
     }
     let tablets = snapshots.survey(&copier.to, &Bounds::new()).await?;
-    Ok(quotas.iter().find_map(|(namespace, quota)| quota_obstacle(&tablets, namespace, *quota)))
+    Ok(limits.iter().find_map(|limit| quota_obstacle(&tablets, limit)))
 }
 
-fn quota_obstacle(tablets: &[Snapshot], namespace: &Namespace, quota: Quota) -> Option<String> {
+fn quota_obstacle(tablets: &[Snapshot], limit: &Limit) -> Option<String> {
+    let (namespace, quota) = (limit.name(), limit.quota);
     let (mut excess_bytes, mut needed_bytes) = (0, 0_u64);
     for tablet in tablets {
-        let (bytes, slots) = (tablet.sizes.get(namespace).copied().unwrap_or(0), tablet.position.slots);
+        let bytes: u64 = limit.namespaces().iter().filter_map(|name| tablet.sizes.get(name)).sum();
+        let slots = tablet.position.slots;
         let share = f64::from(slots.last - slots.first + 1) / f64::from(SLOTS);
         excess_bytes += bytes.saturating_sub((quota.bytes_max as f64 * share) as u64);
         needed_bytes = needed_bytes.max((bytes as f64 / share) as u64);

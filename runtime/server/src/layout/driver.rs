@@ -259,7 +259,7 @@ impl Driver<'_> {
             }
             if rehearses {
                 let quota =
-                    check::over_quota(&self.snapshots, &copier, self.group.tuning.quotas.all()).await?;
+                    check::over_quota(&self.snapshots, &copier, &self.group.tuning.quotas.all()).await?;
                 self.change.obstacle =
                     quota.or(settings_of(&copier).err()).or_else(|| self.pauses.too_slow(elapsed));
             } else if !is_complete {

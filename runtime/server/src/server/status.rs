@@ -12,6 +12,7 @@ use dkc_cluster::control::{
 use dkc_cluster::feed::FeedStatus;
 use dkc_cluster::ring::{MemberAction, Node, RingMap, TabletPlace};
 use dkc_cluster::versions::{DiskFormats, LOG_FORMAT};
+use dkc_kv::quota::Limit;
 use dkc_platform::resident::resident_bytes;
 use dkc_raft::Group;
 
@@ -156,14 +157,13 @@ impl Server {
         let tablets = self.replicas.tablets();
         let summaries: Vec<_> =
             tablets.iter().filter(|group| group.is_leader()).map(|group| group.machine.summary()).collect();
-        let status = |(namespace, quota)| {
-            let led =
-                summaries.iter().filter_map(|summary| summary.namespaces.as_ref()?.usage(&namespace, quota));
+        let status = |limit: &Limit| {
+            let led = summaries.iter().filter_map(|summary| summary.namespaces.as_ref()?.usage(limit));
             let (bytes, evicted) =
                 led.fold((0, 0), |sum, usage| (sum.0 + usage.bytes, sum.1 + usage.evicted));
-            QuotaStatus { namespace, quota, bytes, evicted }
+            QuotaStatus { namespace: limit.name().clone(), quota: limit.quota, bytes, evicted }
         };
-        self.local.tuning().quotas.all().into_iter().map(status).collect()
+        self.local.tuning().quotas.all().iter().map(|limit| status(limit)).collect()
     }
 
     fn holder_silent_ms(&self) -> Option<u64> {

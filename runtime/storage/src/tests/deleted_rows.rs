@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::ALL_SLOTS;
-use dkc_kv::quota::{Policy, Quota};
+use dkc_kv::quota::{Limit, Policy, Quota};
 use dkc_kv::{Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Write};
 use dkc_tablet::eviction::EvictionHand;
 use dkc_tablet::rows::{KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE};
@@ -106,8 +106,8 @@ impl Node {
             let scan = Read::Scan { namespace: namespace(), after: Bytes::new(), limit: 1000 };
             let reply = tablet.read(store, &scan, 1).unwrap();
             assert!(matches!(reply, Some(Reply::Keys { keys, next: None }) if keys.len() == live_keys));
-            let quota = Quota { bytes_max: 1, policy: Policy::Lru };
-            tablet.victims(store, (&namespace(), quota), &mut EvictionHand::default(), &|_| 0).unwrap();
+            let limit = Limit::new(&namespace(), Quota::new(1, Policy::Lru), &Default::default());
+            tablet.victims(store, &limit, &mut EvictionHand::default(), &|_| 0).unwrap();
         })
     }
 

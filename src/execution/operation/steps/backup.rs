@@ -21,7 +21,7 @@ use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
 use dkc_cluster::ring::SlotId;
 use dkc_inventory::planning::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
-use dkc_kv::quota::Policy;
+use dkc_kv::quota::{Limit, Policy};
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
 use futures::StreamExt as _;
@@ -332,8 +332,9 @@ impl Servers<'_> {
     /// Returns the namespaces whose quota may evict any key, even during a restore.
     pub(super) async fn evicting_namespaces(&self) -> Result<Vec<Namespace>, StepError> {
         let RoleStatus::Server(server) = self.any_status().await?.role else { return Ok(Vec::new()) };
-        let evicting = server.quotas.into_iter().filter(|status| status.quota.policy == Policy::Lru);
-        Ok(evicting.map(|status| status.namespace).collect())
+        let all = dkc_cluster::control::QuotaStatus::quotas_in(&server.quotas);
+        let evicting = all.iter().filter(|(_, quota)| quota.policy == Policy::Lru);
+        Ok(evicting.flat_map(|(name, quota)| Limit::new(name, *quota, &all).namespaces().to_vec()).collect())
     }
 
     /// Checks that the namespace has between `least` and `most` keys. The range allows for expired keys. A

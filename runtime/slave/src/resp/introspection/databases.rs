@@ -13,6 +13,7 @@ use crate::resp::Resp;
 
 pub(super) struct Database {
     pub number: u32,
+    pub namespace: Namespace,
     pub keys: u64,
     pub bytes: u64,
     pub expiry: Option<ExpiryCounts>,
@@ -39,7 +40,7 @@ impl Resp {
                 async { wants_expiry.then(|| service.expiry_counts_for_stats(namespace))?.await },
                 async { wants_evicted.then(|| service.evicted_for_stats(namespace))?.await },
             );
-            Some(Some(Database { number, keys, bytes, expiry, evicted }))
+            Some(Some(Database { number, namespace: namespace.clone(), keys, bytes, expiry, evicted }))
         };
         let all: Option<Vec<_>> = join_all(open.into_iter().map(read)).await.into_iter().collect();
         Some(all?.into_iter().flatten().collect())

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dkc_cluster::feed::LinkState;
 use dkc_kv::quota::{Policy, Quota};
 use dkc_platform::clock::of_servers;
+use dkc_platform::concurrent::join_all;
 use dkc_platform::host;
 use dkc_platform::resident::resident_bytes;
 use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
@@ -64,6 +65,8 @@ fn size_fields(name: &str, count: u64) -> String {
 struct ClusterFigures {
     /// The quota of the selected database, if it has one.
     quota: Option<Option<Quota>>,
+    /// The size of the databases that this quota counts.
+    limited_bytes: Option<u64>,
     databases: Option<Vec<Database>>,
     link: Option<LinkState>,
 }
@@ -96,7 +99,8 @@ impl Resp {
             async { (memory || stats || keys).then(|| self.databases(stats || keys, stats))?.await },
             async { has_role.then(|| self.link_to_master())?.await },
         );
-        let figures = ClusterFigures { quota, databases, link };
+        let limited_bytes = async { self.limited_bytes(quota??, databases.as_deref()?).await }.await;
+        let figures = ClusterFigures { quota, limited_bytes, databases, link };
         if is_named("keyspace") && keyspace_fields(&figures).is_none() {
             return Err(format!("CLUSTERDOWN the keys cannot be counted, because {NOT_COUNTED}"));
         }
@@ -106,6 +110,18 @@ impl Resp {
         };
         Ok(Vec::from_iter(SECTIONS.into_iter().filter(|name| is_wanted(name)).filter_map(section))
             .join("\r\n"))
+    }
+
+    /// Adds up the databases that share the selected one's quota.
+    async fn limited_bytes(&self, quota: Quota, databases: &[Database]) -> Option<u64> {
+        let counted = databases.iter().map(|database| async move {
+            let is_counted = database.number == self.database
+                || quota.all_databases
+                    && database.keys > 0
+                    && self.service.quota_for_stats(&database.namespace).await? == Some(quota);
+            Some(if is_counted { stored_bytes(database) } else { 0 })
+        });
+        join_all(counted).await.into_iter().sum()
     }
 
     /// Returns the fields of a section, separated by spaces, or `None` if the section is unknown now.
@@ -178,15 +194,14 @@ impl Resp {
             + NEVER
     }
 
-    /// If the selected database has a quota, `used_memory` is the size of its data and `maxmemory` is the
+    /// If the selected database has a quota, `used_memory` is the size that it counts and `maxmemory` is the
     /// quota, because alerts divide one by the other. Otherwise `used_memory` is the slave's resident memory.
     fn memory_fields(&self, figures: &ClusterFigures) -> String {
         let (resident, memory) = (resident_bytes(), &self.service.memory);
         let peak =
             getrusage(UsageWho::RUSAGE_SELF).ok().map(|usage| resident.max(usage.max_rss() as u64 * 1024));
-        let selected = figures.databases.iter().flatten().find(|database| database.number == self.database);
         let (used, peak) = match figures.quota {
-            Some(Some(_)) => (selected.map(stored_bytes), None),
+            Some(Some(_)) => (figures.limited_bytes, None),
             Some(None) => (Some(resident), peak),
             None => (None, None),
         };

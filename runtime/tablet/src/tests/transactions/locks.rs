@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::ring::{SlotId, slot_of};
-use dkc_kv::quota::{Policy, Quota};
+use dkc_kv::quota::{Limit, Policy, Quota};
 
 use super::*;
 use crate::Split;
@@ -134,12 +134,12 @@ fn a_tablet_reports_a_locked_key_or_field_from_its_expiry_until_the_resolve() {
 fn eviction_skips_a_locked_key() {
     let mut group = Group::with("set a 1; set b 1");
     group.write(prepare(1, "get a"));
-    let (namespace, quota) = (Namespace::default(), Quota { bytes_max: 1, policy: Policy::Lru });
+    let limit = Limit::new(&Namespace::default(), Quota::new(1, Policy::Lru), &Default::default());
     let (mut hand, mut chosen) = (EvictionHand::default(), Vec::new());
     // The first round only takes a sample.
     for _ in 0..2 {
-        let victims = group.tablet.victims(&group.rows, (&namespace, quota), &mut hand, &|_| 0).unwrap();
-        chosen.extend(victims.operations.into_iter().map(|operation| operation.key));
+        let victims = group.tablet.victims(&group.rows, &limit, &mut hand, &|_| 0).unwrap();
+        chosen.extend(victims.operations.into_iter().map(|(_, operation)| operation.key));
     }
     assert_eq!(chosen, [Bytes::from("b")]);
 }

@@ -11,7 +11,7 @@ use dkc_kv::layout::Serving::{Neither, OneSlot, Spread};
 use dkc_kv::layout::{
     LayoutAction, LayoutReply, LayoutWrite, Moved, NamespaceSettings, Report, Serving, Twins,
 };
-use dkc_kv::quota::{Policy, Quota};
+use dkc_kv::quota::{Limit, Policy, Quota};
 use dkc_kv::standby::{Mode, Settings, StandbyAction, StandbyWrite};
 
 use super::*;
@@ -86,7 +86,10 @@ fn a_hidden_twin_refuses_reads_and_writes_and_has_no_quota() {
         assert_eq!(tablet.refusal_of_read(&part), Some(RESTART));
         assert_eq!(tablet.refusal_of_read(&Read::Count { namespace: "default-16".parse().unwrap() }), None);
         assert!(tablet.plain_reader(&DataRows::new(namespace.clone()), 0).is_none());
-        assert_eq!(tablet.usage(&namespace, Quota { bytes_max: 1, policy: Policy::Lru }), None);
+        assert_eq!(
+            tablet.usage(&Limit::new(&namespace, Quota::new(1, Policy::Lru), &Default::default())),
+            None
+        );
         assert_eq!(tablet.links().unwrap().twin_of(&namespace), Some(twins().one_slot));
     }
     group.drive(Unlink);
