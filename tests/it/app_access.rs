@@ -196,6 +196,57 @@ fn a_quota_follows_an_application_to_the_new_primary() {
 }
 
 #[test]
+fn the_new_primary_takes_the_applications_with_their_urls_and_outlives_the_old_one() {
+    let (loopback, [shop, wiki, own]) = (Loopback::running(1), [(); 3].map(|()| free_port().to_string()));
+    let file = saved(&loopback, "password", PASSWORD);
+    connection(
+        &loopback,
+        &format!("register app shop --on 127.0.0.1 --listen {shop} --password-file {file} --quota 8MiB"),
+    );
+    connection(&loopback, &format!("register app wiki --on 127.0.0.1 --listen {wiki} --memcached"));
+    let ask = |line: &str| last(&mut Client::to(&shop), &format!("auth {PASSWORD} ; {line}"));
+    assert_eq!(ask("select 3 ; set stock 10"), "OK");
+    loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", free_port()));
+    loopback.dkc("replace c0 c1 --yes").exits(4).says("c1 is not a primary");
+    loopback.dkc("standby promote c1 --yes").ok().says("replace c0 c1");
+    loopback
+        .dkc("destroy cluster -n c0 --with-slaves --dry-run")
+        .ok()
+        .says("to keep them, first: replace c0 c1");
+    loopback.dkc("replace c0 --to c1 --dry-run").ok().says("--apps-to c1");
+    loopback.kill_node("c0-0");
+    loopback
+        .dkc("replace c0 with c1 --yes")
+        .exits(1)
+        .says("tls revoke -n c0")
+        .never_says("has not taken over");
+    assert_eq!(ask("select 3 ; decr stock"), "9");
+    assert!(ask("config get maxmemory").contains("8388608"));
+    assert!(last(&mut Client::to(&shop), "get stock").starts_with("-NOAUTH"));
+    assert!(
+        crate::support::exchange(wiki.parse().unwrap(), "set a 0 0 1\r\nb\r\nquit\r\n").contains("STORED")
+    );
+    loopback.dkc("data usage shop").ok().says("stock");
+    loopback.dkc("list apps").ok().never_says("c0");
+    loopback.dkc("replace c0 c1 --yes").ok().says("no applications");
+    loopback.ok("register app shop --on 127.0.0.1 --dry-run --exit-code");
+    loopback.ok("deploy -n c1 --dry-run --exit-code");
+
+    // A cluster with a slave of its own on that host, and with other keys.
+    let third = format!("register cluster -n c2 --replicas 1 --tablets 2 127.0.0.1:{}", free_port());
+    loopback.ok(&format!("--yes -c '{third}; deploy -n c2; start cluster -n c2'"));
+    loopback.ok(&format!("register app own -n c2 --on 127.0.0.1 --listen {own} --no-password --yes"));
+    let refused = loopback.dkc("replace c1 c2 --yes").exits(5).says("c2 has not taken over from c1").stderr;
+    assert_eq!(ask("select 3 ; get stock"), "9");
+    let word =
+        refused.split("--confirm ").nth(1).and_then(|rest| rest.split_whitespace().next()).expect("a word");
+    loopback.ok(&format!("replace c1 c2 --confirm {word}"));
+    assert_eq!([ask("select 3 ; dbsize"), last(&mut Client::to(&own), "ping")], ["0", "PONG"]);
+    loopback.ok("tls revoke -n c2 --slave 0 --yes");
+    loopback.dkc("replace c2 c1 --yes").exits(4).says("its slave 0 is revoked");
+}
+
+#[test]
 #[ignore = "needs root for a lab"]
 fn a_socket_takes_its_group_from_its_directory_under_both_kinds_of_systemd() {
     let lab = Lab::up(2, &[1, 2]);

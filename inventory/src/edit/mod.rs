@@ -50,7 +50,7 @@ pub use host::{
 pub(crate) use host::{apply as apply_to_host, check_host, kept_settings};
 pub use host::{is_default_data_dir, is_valid_host, with_data_dirs};
 pub use launch::{LaunchCluster, launch_cluster, spare_hosts};
-pub use move_pairs::{MovedPairs, move_pairs};
+pub use move_pairs::{MovedPairs, hand_over_pairs, move_pairs};
 pub use pair::{
     ModifyPair, OldPassword, RegisterPair, UnregisterPair, modify_pair, register_pair, unregister_pair,
 };

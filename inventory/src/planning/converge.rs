@@ -18,6 +18,7 @@
 
 pub(super) mod application;
 pub(super) mod backup_node;
+pub(super) mod hand_over;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -237,6 +238,9 @@ impl<'a> Stages<'a> {
     /// Revokes the removed slaves in the cluster's standby or primary, where they have the same identities.
     fn revoke_in_partner(&mut self, inventory: &Inventory, partner: &ClusterName) {
         let ConvergeRequest { operation, retired, lock, .. } = self.request;
+        let linked = RingFacts::of(inventory, &self.observed, &self.request.cluster)
+            .and_then(|it| it.partner(inventory));
+        let noun = if linked == Some(partner) { "partner cluster" } else { "cluster" };
         let is_serving = serving_ring(inventory, &self.observed, partner).is_ok();
         let mut endpoints = endpoints(inventory, &self.observed, partner);
         let (mut stage, mut steps) = (Draft::new(inventory, operation, Danger::Reversible), Steps::default());
@@ -246,11 +250,11 @@ impl<'a> Stages<'a> {
                 let revoke = ClusterAction::RevokeSlave { uuid, id: *id, by: lock.holder.clone() };
                 steps.cluster_action(Phase::Finish, endpoints.clone(), revoke);
                 endpoints.truncate(REVOKE_ENDPOINTS_MAX);
-                stage.impact.push(format!("the partner cluster {partner} revokes slave {id} too"));
+                stage.impact.push(format!("the {noun} {partner} revokes slave {id} too"));
             } else {
                 stage.open_revocations.push(format!("tls revoke -n {partner} --slave {uuid}"));
                 stage.impact.push(format!(
-                    "the partner cluster {partner} does not serve; when it does, run: tls revoke -n {partner} \
+                    "the {noun} {partner} does not serve; when it does, run: tls revoke -n {partner} \
                      --slave {uuid}"
                 ));
             }

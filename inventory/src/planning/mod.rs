@@ -111,6 +111,7 @@ pub use change_members::{Lock, MembersRequest, change_members};
 pub use check::{RepairRequest, mend};
 pub use converge::application::{move_applications, remove_application};
 pub use converge::backup_node::{disable_backup_node, enable_backup_node};
+pub use converge::hand_over::hand_over_applications;
 pub use converge::{ConvergeRequest, converge};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
 pub(crate) use deploy::{exposure_refusals, restart_command};

@@ -305,6 +305,10 @@ fn draft_promotion(
         plan.impact.extend(planned_impact(cluster, partner));
     }
     plan.impact.push(format!("the slaves of {partner} switch to {cluster} automatically"));
+    if !inventory.proxies_of(partner).is_empty() {
+        plan.impact
+            .push(format!("to keep their applications in {cluster} for good: replace {partner} {cluster}"));
+    }
     if inventory.recorded_backup_node(partner).is_some() {
         plan.impact.push(format!(
             "afterwards, the backups and alerts of {partner} move to a backup node of {cluster}"

@@ -2,6 +2,7 @@
 //! edit the application's pairs, roll them out in one plan, and test and print the connections.
 
 mod connections;
+pub(crate) mod move_cluster;
 pub(crate) mod move_host;
 pub(crate) mod password;
 mod rollout;
@@ -231,8 +232,12 @@ fn listen_address(word: &str) -> Result<SocketAddr, &'static str> {
 
 impl NamedApp {
     /// Returns the application that has pairs under this name, or else chooses a namespace as a pair does.
+    /// The name may imply the cluster.
     async fn resolve(&self, session: &Session, verb: &str, is_memcached: bool) -> Result<App, CommandError> {
-        let (inventory, cluster) = (session.inventory()?, session.cluster_name(self.of.name.as_ref())?);
+        let inventory = session.inventory()?;
+        let found = applications::named(&inventory, None, self.app.as_str());
+        let implied = found.first().filter(|_| found.len() == 1 && session.current_cluster.is_none());
+        let cluster = session.cluster_name(self.of.name.as_ref().or(implied.map(|app| &app.cluster)))?;
         operation::cluster_servers(verb, &inventory, &cluster)?;
         let app = |namespace: &Namespace| App {
             cluster: cluster.clone(),
@@ -259,16 +264,9 @@ impl NamedApp {
         Ok(app(&namespace))
     }
 
-    /// Like [`Self::resolve`], for an application that must have pairs. Its name may imply its cluster.
-    async fn existing(mut self, session: &Session, verb: &str) -> Result<App, CommandError> {
+    /// Like [`Self::resolve`], for an application that must have pairs.
+    async fn existing(self, session: &Session, verb: &str) -> Result<App, CommandError> {
         let inventory = session.inventory()?;
-        if let ([only], None) = (
-            &applications::named(&inventory, session.current_cluster.as_ref(), self.app.as_str())[..],
-            &self.of.name,
-        ) && session.current_cluster.is_none()
-        {
-            self.of.name = Some(only.cluster.clone());
-        }
         let app = self.resolve(session, verb, false).await?;
         if !app.pairs(&inventory).is_empty() {
             return Ok(app);

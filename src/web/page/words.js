@@ -41,6 +41,8 @@ const JAPANESE = new Map(
     Application: "アプリケーション",
     Applications: "アプリケーション",
     "Register an application": "アプリケーションを登録",
+    "Move applications to another cluster": "アプリケーションを別のクラスタへ移動",
+    "New cluster of the applications": "アプリケーションの移動先クラスタ",
     "Or the applications of this host": "または、このホストのアプリケーション",
     "For memcached clients": "memcached クライアント用",
     "Name of the Sentinel master": "Sentinel のマスター名",

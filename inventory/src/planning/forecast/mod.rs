@@ -180,7 +180,7 @@ impl Plan {
 }
 
 /// Requires a confirmation word such as `c0@g42`, unless the plan has one.
-fn require_confirmation(plan: &mut Plan, subject: &str) {
+pub(super) fn require_confirmation(plan: &mut Plan, subject: &str) {
     plan.danger = Danger::LosesData;
     plan.confirm.get_or_insert(format!("{subject}@g{}", plan.base));
 }

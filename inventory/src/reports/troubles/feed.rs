@@ -82,7 +82,10 @@ pub(super) fn switched_slave(context: &DiagnosisContext<'_>, subject: String, li
         if link.is_reached { (Severity::Notice, "") } else { (Severity::Outage, ", which does not answer") };
     let message = format!("sends its commands to {partner} since a promotion{silent}");
     let advice = if link.is_reached {
-        format!("it returns when {} is promoted; to reset it, destroy and deploy the slave", context.cluster)
+        let own = context.cluster;
+        format!(
+            "it returns when {own} is promoted; to move its applications for good: replace {own} {partner}"
+        )
     } else {
         let pair = context.observed.pair_advice(context.inventory, context.cluster);
         pair.unwrap_or_else(|| format!("allow connections from this slave to the servers of {partner}"))

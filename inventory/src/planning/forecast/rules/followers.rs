@@ -3,6 +3,7 @@
 use dkc_cluster::feed::ClusterRole;
 
 use super::{RuleInputs, Verdict};
+use crate::planning::Step;
 
 pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (name, before, after) =
@@ -15,6 +16,14 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
                 format!("{partner} does not take over, and slaves of {partner} may be using {name}")
             }
             ClusterRole::Standby | ClusterRole::Fenced => {
+                let stops = |step: &Step| {
+                    step.node.as_ref().is_some_and(|node| !node.is_server() && node.cluster() == name)
+                };
+                if case.plan.steps.iter().any(stops) && case.inventory.pairs_of(name).next().is_some() {
+                    verdict.impact.push(format!(
+                        "applications may reach {partner} through the slaves of {name}; to keep them, first: replace {name} {partner}"
+                    ));
+                }
                 format!("{partner} keeps serving, without a standby")
             }
         };
