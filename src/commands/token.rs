@@ -218,10 +218,10 @@ fn check_applications(
         })
     };
     let missed = |name| Some((name, applications::missed_by(inventory, cluster, name)?));
-    let Some((name, app)) = namespaces.iter().filter(|name| !is_in_use(name)).find_map(missed) else {
+    let Some((name, (application, own))) = namespaces.iter().filter(|name| !is_in_use(name)).find_map(missed)
+    else {
         return Ok(());
     };
-    let (application, own) = (applications::name_of(&app.namespace), app.namespace.as_str());
     Err(CommandError::unchanged(
         &codes::REFUSED,
         format!("{application} has its keys in {own}, not in {name}"),

@@ -140,8 +140,8 @@ fn warn_of_missed_application(session: &Session, mentions: &Mentions) {
         };
         let named = mentions.cluster.as_ref().and_then(|name| name.parse().ok());
         let Ok(cluster) = session.cluster_name(named.as_ref()) else { continue };
-        if let Some(app) = applications::missed_by(&session.context().inventory, &cluster, &namespace) {
-            let (name, own) = (applications::name_of(&app.namespace), &app.namespace);
+        if let Some((name, own)) = applications::missed_by(&session.context().inventory, &cluster, &namespace)
+        {
             session.ui.warn(&format!(
                 "{word} is another namespace than {own}, where the application {name} has its keys; to reach \
                  those: use app {name}"

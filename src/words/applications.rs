@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::Protocol;
+use dkc_cluster::config::{DATABASES, Protocol};
 use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName};
 
@@ -70,15 +70,32 @@ pub(crate) fn slaves_of(inventory: &Inventory, app: &App) -> Vec<NodeName> {
     ids.into_iter().map(|id| app.slave(id)).collect()
 }
 
-/// Returns the application that has the name of a namespace which no pair serves. `default` has none, because
+/// Returns the name of the application that a namespace without a pair was probably meant for, and the
+/// namespace that has these keys. `shop-1` may be meant for database 1. `default` has no application, because
 /// it is also the namespace of scripts.
-pub(crate) fn missed_by(inventory: &Inventory, cluster: &ClusterName, namespace: &Namespace) -> Option<App> {
-    let serving = inventory.serving_namespace(cluster, namespace);
-    if *namespace == Namespace::default() || inventory.pairs_of(cluster).any(|pair| pair.namespace == serving)
-    {
-        return None;
-    }
-    named(inventory, Some(cluster), name_of(namespace)).into_iter().find(|app| app.cluster == *cluster)
+pub(crate) fn missed_by(
+    inventory: &Inventory,
+    cluster: &ClusterName,
+    namespace: &Namespace,
+) -> Option<(String, Namespace)> {
+    let has_no_pair = |name: &Namespace| {
+        let serving = inventory.serving_namespace(cluster, name);
+        *name != Namespace::default() && inventory.pairs_of(cluster).all(|pair| pair.namespace != serving)
+    };
+    let twin = |name: &Namespace| {
+        let found = has_no_pair(name).then(|| named(inventory, Some(cluster), name_of(name)))?;
+        found.into_iter().find(|app| app.cluster == *cluster)
+    };
+    let as_database = || {
+        let owner: Namespace = namespace.as_str().rsplit_once('-')?.0.parse().ok()?;
+        let number =
+            (1..DATABASES).find(|number| owner.database(*number).is_ok_and(|it| it == *namespace))?;
+        let app = twin(&owner)
+            .filter(|app| has_no_pair(namespace) && app.protocol(inventory) == Some(Protocol::Redis))?;
+        Some((app.namespace.database(number).ok()?, app))
+    };
+    let (keys, app) = twin(namespace).map(|app| (app.namespace.clone(), app)).or_else(as_database)?;
+    Some((name_of(&app.namespace).to_owned(), keys))
 }
 
 /// An application as tables, documents and the web page show it.

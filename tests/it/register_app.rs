@@ -178,6 +178,8 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
     }
     loopback.dkc("data shop count").ok().says("Redis database 2 has 1 more key");
     loopback.dkc("token issue --namespace shop --yes").exits(4).says("--namespace '{shop}'");
+    loopback.dkc("token issue --namespace shop-1 --yes").exits(4).says("--namespace '{shop}-1'");
+    loopback.dkc("data --namespace shop-2 count").exits(4).says("has its keys in {shop}-2, not in shop-2");
     loopback.ok("token issue --namespace {shop} --yes");
     loopback.dkc("modify app shop --quota 64MiB:lru --yes").ok().never_says("other pending changes");
     loopback.ok("modify config -c c0 log_level=warn");

@@ -192,12 +192,11 @@ pub(crate) async fn refuse_empty_twin(
     namespace: &Namespace,
 ) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
-    let Some(app) = applications::missed_by(&inventory, cluster, namespace) else { return Ok(()) };
+    let Some((name, own)) = applications::missed_by(&inventory, cluster, namespace) else { return Ok(()) };
     let mut server = Server::find(session, cluster.clone(), namespace.clone()).await?;
     if !server.filled_databases(&inventory).await?.is_empty() {
         return Ok(());
     }
-    let (name, own) = (applications::name_of(&app.namespace), &app.namespace);
     Err(CommandError::unchanged(&codes::REFUSED, format!("{name} has its keys in {own}, not in {namespace}"))
         .cause(format!("{namespace} has neither keys nor a pair"))
         .next(remedy::set("--namespace", own, "name the application's namespace")))
