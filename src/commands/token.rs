@@ -15,6 +15,7 @@ use dkc_cluster::meta::{
     TOKEN_USES_MAX, TOKEN_USES_UNLIMITED, TokenEnd, TokenView,
 };
 use dkc_cluster::token::{JoinToken, SecretHash, TokenId};
+use dkc_inventory::edit::App;
 use dkc_inventory::enrolled;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -85,7 +86,7 @@ pub struct IssueArgs {
     /// Namespace that its slaves may use; repeatable
     #[arg(long, value_name = "NS", default_value = "default")]
     pub namespace: Vec<Namespace>,
-    /// Also allow the Redis databases 1 to 15 of the namespace
+    /// Also allow the Redis databases 1 to 15 of the namespace (default for a single application)
     #[arg(long)]
     pub databases: bool,
     /// How long the token is valid, at most 7 days
@@ -171,6 +172,13 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     }
     let (cluster, inventory, observed) = observe_cluster(session, &args.of, "token issue").await?;
     check_applications(&inventory, &observed, &cluster, &args.namespace)?;
+    if let [only] = &args.namespace[..] {
+        namespaces.extend(own_databases(
+            &inventory,
+            &observed,
+            App { cluster: cluster.clone(), namespace: only.clone() },
+        ));
+    }
     let (token, hash) = new_token(session, &inventory, &observed, &cluster)?;
     let ttl = args.reusable_for.unwrap_or(args.ttl);
     namespaces.order();
@@ -199,6 +207,24 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     Ok(())
 }
 
+/// Returns the other databases of a Redis application. Returns none if a pair or a token has one of them as
+/// a namespace of its own, because its keys may belong to somebody else.
+fn own_databases(inventory: &Inventory, observed: &ObservedState, app: App) -> Vec<Namespace> {
+    let databases = Vec::from_iter((1..DATABASES).filter_map(|number| app.namespace.database(number).ok()));
+    let is_taken = granted(inventory, observed, &app.cluster)
+        .iter()
+        .any(|all| !all.contains(&app.namespace) && all.iter().any(|name| databases.contains(name)));
+    let is_application = app.namespace != Namespace::default() && app.owns_databases(inventory);
+    if is_application && !is_taken { databases } else { Vec::new() }
+}
+
+/// Returns the namespaces of each earlier token, and of each slave that has joined.
+fn granted(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Vec<Vec<Namespace>> {
+    let Some(view) = enrolled::tokens(inventory, observed, cluster) else { return Vec::new() };
+    let of_tokens = view.tokens.into_iter().map(|token| token.namespaces);
+    of_tokens.chain(view.enrolled.into_values().map(|slave| slave.namespaces)).collect()
+}
+
 /// Refuses the namespace `shop` if the application `shop` stores its keys in `{shop}`, and the reverse. The
 /// token's slaves would see none of the application's keys and locks. A namespace is still accepted if an
 /// earlier token or a joined slave has it, because it may hold their data.
@@ -208,17 +234,10 @@ fn check_applications(
     cluster: &ClusterName,
     namespaces: &[Namespace],
 ) -> Result<(), CommandError> {
-    let earlier = enrolled::tokens(inventory, observed, cluster);
-    let is_in_use = |name: &Namespace| {
-        earlier.iter().any(|view| {
-            let of_tokens = view.tokens.iter().map(|token| &token.namespaces);
-            of_tokens
-                .chain(view.enrolled.values().map(|slave| &slave.namespaces))
-                .any(|all| all.contains(name))
-        })
-    };
+    let earlier = granted(inventory, observed, cluster).concat();
     let missed = |name| Some((name, applications::missed_by(inventory, cluster, name)?));
-    let Some((name, (application, own))) = namespaces.iter().filter(|name| !is_in_use(name)).find_map(missed)
+    let Some((name, (application, own))) =
+        namespaces.iter().filter(|name| !earlier.contains(name)).find_map(missed)
     else {
         return Ok(());
     };

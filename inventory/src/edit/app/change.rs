@@ -10,7 +10,6 @@ use super::register::set_tls;
 use crate::edit::pair::{ModifyPair, OldPassword, modify_pair};
 use crate::edit::{Change, EditError, EditOutcome};
 use crate::wanted::model::Inventory;
-use crate::wanted::protection::owns_databases;
 
 /// Removes all pairs of the application's namespace. Also returns the slaves that have no others. These keep
 /// their pairs until a plan has removed them.
@@ -49,7 +48,7 @@ pub fn set_app_quota(
 ) -> EditOutcome {
     let (mut after, mut lines, name) = (inventory.clone(), Vec::new(), &app.namespace);
     let present = inventory.quotas_of(&app.cluster).remove(name);
-    let can_share = owns_databases(&Vec::from_iter(inventory.pairs_of(&app.cluster)), name);
+    let can_share = app.owns_databases(inventory);
     let quota = quota.map(|typed| {
         let is_wanted = typed.all_databases || present.is_none_or(|old| old.all_databases);
         Quota { all_databases: can_share && is_wanted, ..typed }

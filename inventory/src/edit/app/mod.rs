@@ -15,6 +15,7 @@ pub(crate) use register::check_own_keys;
 pub use register::{AppPassword, RegisterApp, register_app_pairs, register_app_slaves};
 
 use crate::wanted::model::{Inventory, NodeName};
+use crate::wanted::protection::owns_databases;
 
 /// Identifies an application.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +52,11 @@ impl App {
     /// Returns the protocol of the application's pairs, or `None` if it has none.
     pub fn protocol(&self, inventory: &Inventory) -> Option<Protocol> {
         self.pairs(inventory).first().map(|(_, pair)| pair.protocol)
+    }
+
+    /// Returns whether the application has Redis databases, and no pair names one of them.
+    pub fn owns_databases(&self, inventory: &Inventory) -> bool {
+        owns_databases(&Vec::from_iter(inventory.pairs_of(&self.cluster)), &self.namespace)
     }
 
     /// Returns the node name of one of the application's slaves.
