@@ -98,6 +98,53 @@ fn an_application_is_measured_and_copied_with_its_databases_and_functions() {
 }
 
 #[test]
+fn every_command_that_takes_an_applications_name_has_its_three_databases() {
+    let (loopback, [live, staging]) = (Loopback::running(1), [(); 2].map(|()| free_port().to_string()));
+    for (name, port) in [("shop", &live), ("copy", &staging)] {
+        loopback.ok(&format!("register app {name} --on 127.0.0.1 --listen {port} --no-password --yes"));
+    }
+    let has_all = |port: &str, step: &str| {
+        let values = [0, 1, 15]
+            .map(|number| last(&mut Client::to(port), &format!("select {number} ; get a:{number}")));
+        assert_eq!(values, ["zero", "one", "last"], "after {step}");
+    };
+    last(&mut Client::to(&live), "set a:0 zero ; select 1 ; set a:1 one ; select 15 ; set a:15 last");
+    assert_eq!(counts(&usage(&loopback, "shop")), json!([[0, "a:", 1], [1, "a:", 1], [15, "a:", 1]]));
+    loopback.dkc("data shop count").ok().says("database 1 has 1 more key").says("database 15 has 1 more key");
+    loopback
+        .dkc("data shop export")
+        .exits(1)
+        .says("the keys of database 1,")
+        .says("the keys of database 15,");
+    let dump = loopback.stage.state().join("shop.rdb");
+    loopback.ok(&format!("data shop export --format rdb --to {}", dump.display()));
+    let dump = String::from_utf8_lossy(&std::fs::read(dump).expect("the export")).into_owned();
+    assert!(["zero", "one", "last"].iter().all(|value| dump.contains(value)));
+    loopback.dkc("token issue --app shop --yes -o json").ok().says("\"{shop}-1\"").says("\"{shop}-15\"");
+    loopback.ok("token issue --namespace {copy}-2 --yes");
+    loopback.dkc("token issue --app copy --yes -o json").ok().never_says("\"{copy}-2\"");
+    loopback.ok("modify app shop --quota 8MiB --yes");
+    assert!(last(&mut Client::to(&live), "select 15 ; config get maxmemory").contains("8388608"));
+
+    loopback.ok("data migrate --app copy --from c0/shop");
+    has_all(&staging, "the copy");
+    loopback.ok("backup create --name nightly --yes");
+    last(&mut Client::to(&live), "flushall");
+    has_all(&staging, "a flush of its source");
+    loopback.ok("restore shop --into-live --backup nightly --yes");
+    has_all(&live, "the restore");
+    loopback.ok("modify namespace {shop} --spread --yes");
+    has_all(&live, "the change of layout");
+    loopback.dkc("status -n c0").says("namespace shop with its databases");
+    loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", free_port()));
+    loopback.ok("--yes -c 'standby promote c1; replace c0 c1'");
+    has_all(&live, "the promotion");
+    assert_eq!(usage(&loopback, "shop").len(), 3);
+    loopback.ok(&format!("--yes -c 'use c1; unregister app shop; register app shop --on 127.0.0.1 --listen {live} --no-password'"));
+    has_all(&live, "a new registration");
+}
+
+#[test]
 fn a_copy_touches_neither_another_application_nor_the_primary_of_its_source() {
     let loopback = Loopback::running(1);
     for name in ["site", "site-2", "old"] {
