@@ -89,6 +89,9 @@ pub struct IssueArgs {
     /// Also allow the Redis databases 1 to 15 of the namespace (default for a single application)
     #[arg(long)]
     pub databases: bool,
+    /// Allow only database 0 of an application
+    #[arg(long, conflicts_with = "databases")]
+    pub no_databases: bool,
     /// How long the token is valid, at most 7 days
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_ttl)]
     pub ttl: Duration,
@@ -172,12 +175,12 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     }
     let (cluster, inventory, observed) = observe_cluster(session, &args.of, "token issue").await?;
     check_applications(&inventory, &observed, &cluster, &args.namespace)?;
-    if let [only] = &args.namespace[..] {
-        namespaces.extend(own_databases(
-            &inventory,
-            &observed,
-            App { cluster: cluster.clone(), namespace: only.clone() },
-        ));
+    if let [only] = &args.namespace[..]
+        && !args.no_databases
+        && *only != Namespace::default()
+        && (App { cluster: cluster.clone(), namespace: only.clone() }).owns_databases(&inventory, &observed)
+    {
+        namespaces.extend((1..DATABASES).filter_map(|number| only.database(number).ok()));
     }
     let (token, hash) = new_token(session, &inventory, &observed, &cluster)?;
     let ttl = args.reusable_for.unwrap_or(args.ttl);
@@ -207,24 +210,6 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     Ok(())
 }
 
-/// Returns the other databases of a Redis application. Returns none if a pair or a token has one of them as
-/// a namespace of its own, because its keys may belong to somebody else.
-fn own_databases(inventory: &Inventory, observed: &ObservedState, app: App) -> Vec<Namespace> {
-    let databases = Vec::from_iter((1..DATABASES).filter_map(|number| app.namespace.database(number).ok()));
-    let is_taken = granted(inventory, observed, &app.cluster)
-        .iter()
-        .any(|all| !all.contains(&app.namespace) && all.iter().any(|name| databases.contains(name)));
-    let is_application = app.namespace != Namespace::default() && app.owns_databases(inventory);
-    if is_application && !is_taken { databases } else { Vec::new() }
-}
-
-/// Returns the namespaces of each earlier token, and of each slave that has joined.
-fn granted(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Vec<Vec<Namespace>> {
-    let Some(view) = enrolled::tokens(inventory, observed, cluster) else { return Vec::new() };
-    let of_tokens = view.tokens.into_iter().map(|token| token.namespaces);
-    of_tokens.chain(view.enrolled.into_values().map(|slave| slave.namespaces)).collect()
-}
-
 /// Refuses the namespace `shop` if the application `shop` stores its keys in `{shop}`, and the reverse. The
 /// token's slaves would see none of the application's keys and locks. A namespace is still accepted if an
 /// earlier token or a joined slave has it, because it may hold their data.
@@ -234,7 +219,7 @@ fn check_applications(
     cluster: &ClusterName,
     namespaces: &[Namespace],
 ) -> Result<(), CommandError> {
-    let earlier = granted(inventory, observed, cluster).concat();
+    let earlier = enrolled::granted(inventory, observed, cluster).concat();
     let missed = |name| Some((name, applications::missed_by(inventory, cluster, name)?));
     let Some((name, (application, own))) =
         namespaces.iter().filter(|name| !earlier.contains(name)).find_map(missed)

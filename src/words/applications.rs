@@ -8,6 +8,7 @@ use dkc_base::ordering::Gather;
 use dkc_cluster::config::{DATABASES, Protocol};
 use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName};
+use dkc_kv::quota::Limit;
 
 use crate::errors::{CommandError, codes};
 
@@ -116,7 +117,7 @@ pub(crate) fn rows(inventory: &Inventory) -> Vec<Row> {
     let row = |app: App| {
         let pairs = app.pairs(inventory);
         let parameters = inventory.clusters.get(&app.cluster).and_then(|it| inventory.parameters_of(it).ok());
-        let quota = parameters.and_then(|it| it.quotas().ok()?.remove(&app.namespace));
+        let limit = parameters.and_then(|it| Limit::of(&app.namespace, &it.quotas().ok()?));
         let hosts = inventory.hosts_of(slaves_of(inventory, &app));
         Row {
             application: name_of(&app.namespace).into(),
@@ -129,7 +130,11 @@ pub(crate) fn rows(inventory: &Inventory) -> Vec<Row> {
                 Some((id, pair)) if inventory.allows_no_tls(*id, pair) => "password",
                 Some(_) => "TLS and password",
             },
-            quota: quota.map(|it| {
+            quota: limit.map(|limit| {
+                if *limit.name() != app.namespace {
+                    return format!("that of {}", limit.name());
+                }
+                let it = limit.quota;
                 let is_partial = !it.all_databases && app.protocol(inventory) == Some(Protocol::Redis);
                 let scope = if is_partial { ", database 0" } else { "" };
                 format!("{} ({}{scope})", dkc_base::units::format_size(it.bytes_max), it.policy)

@@ -188,7 +188,12 @@ impl Subject<'_> {
             }
         }
         if bytes != Some(0) {
-            let all_databases = present.is_some_and(|quota| quota.all_databases);
+            let owns_databases = |cluster: &dkc_base::ids::ClusterName| {
+                let app = dkc_inventory::edit::App { cluster: cluster.clone(), namespace: namespace.clone() };
+                app.owns_databases(inventory, &Default::default())
+            };
+            let all_databases =
+                present.map_or_else(|| inventory.clusters.keys().any(owns_databases), |it| it.all_databases);
             let bytes_max = bytes.unwrap_or(EXAMPLE_QUOTA_BYTES);
             quotas.insert(namespace, Quota { bytes_max, policy, all_databases });
         }

@@ -123,6 +123,12 @@ fn every_command_that_takes_an_applications_name_has_its_three_databases() {
     loopback.dkc("token issue --app shop --yes -o json").ok().says("\"{shop}-1\"").says("\"{shop}-15\"");
     loopback.ok("token issue --namespace {copy}-2 --yes");
     loopback.dkc("token issue --app copy --yes -o json").ok().never_says("\"{copy}-2\"");
+    loopback.dkc("token issue --app shop --no-databases --yes -o json").ok().never_says("{shop}-1");
+    loopback
+        .dkc("token issue --namespace {shop}-4 --dry-run")
+        .ok()
+        .says("an earlier token for {shop} also grants");
+    loopback.dkc("modify app copy --quota 8MiB:lru --yes").ok().says("a pair or a token names another one");
     loopback.ok("modify app shop --quota 8MiB --yes");
     assert!(last(&mut Client::to(&live), "select 15 ; config get maxmemory").contains("8388608"));
 

@@ -105,7 +105,8 @@ fn applications_and_backups_continue_through_an_upgrade_a_rollback_and_another_u
     let load = Load::start_in(&lab);
     let ledgers = APPLICATIONS.map(|(_, port)| Load::start_ledger_in(&lab, port));
     old.assert_runs_everywhere();
-    new.run("modify app api --quota 1GiB --yes");
+    new.run("modify app pages --quota 1GiB --yes");
+    old.run_quietly("status -n c0").says("namespace pages: ");
     // The middle and the end of each change of the primary.
     let mut moments_ms = Vec::new();
     let mut change_primary = |line: &str| {
@@ -119,12 +120,13 @@ fn applications_and_backups_continue_through_an_upgrade_a_rollback_and_another_u
         new.run(&format!("backup enable c0 --to {PLACE} --yes"));
         new.assert_runs_everywhere();
         if is_first {
-            new.run_quietly("status c0").says("{api} with its databases: ");
+            new.run("modify app api --quota 1GiB --yes");
+            new.run_quietly("status -n c0").says("{api} with its databases: ");
             change_primary("upgrade c0 --rollback --yes");
             new.run("upgrade c1 --rollback --yes");
             old.run(&format!("backup enable c0 --to {PLACE} --yes"));
             old.assert_runs_everywhere();
-            old.run_quietly("status c0").says("namespace {api}: ");
+            old.run_quietly("status -n c0").says("namespace {api}: ");
         }
     }
     for cluster in ["c1", "c0"] {

@@ -31,7 +31,7 @@ fn redis_commands_at_the_prompt_see_the_applications_data() {
     assert_eq!(redis("GET own\r\nHGET user:1 name"), "$1\r\n1\r\n$3\r\nAnn\r\n+OK\r\n");
     check("data hgetall user:1", "1) \"name\"\n2) \"Ann\"");
     check("lpush user:1 x", "WRONGTYPE");
-    check("CONFIG SET maxmemory 512mb", "modify config -c c0 'quotas={default}:512MiB:refuse'");
+    check("CONFIG SET maxmemory 512mb", "modify config -c c0 'quotas={default}:512MiB:refuse:all'");
     check("config get maxmemory", "limits the size of each namespace with a quota");
     check("del user:*", "* is part of the key here");
     check("reboot c0-0 --dry-run", "this affects the whole host of c0-0");

@@ -104,6 +104,7 @@ impl EditOutcome {
             after.generation = before.generation.next();
         }
         quotas::update_notes(before, &after, &mut lines);
+        quotas::note_evicted_pairs(before, &after, &mut lines);
         EditOutcome { before: before.clone(), inventory: after, is_changed, lines }
     }
 

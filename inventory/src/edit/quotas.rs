@@ -1,12 +1,14 @@
 //! Finds two mistakes in the parameter `quotas`. A quota can miss its namespace because of braces: `jobs` and
 //! `{jobs}` are two namespaces, and `--one-slot` turns the first into the second without the operator typing
-//! any braces. And a new value removes every quota that it does not repeat.
+//! any braces. And a new value removes every quota that it does not repeat. It also tells of a new pair that
+//! shares the quota of another namespace.
 
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::Gather;
 use dkc_base::text::join;
+use dkc_kv::quota::{Limit, Policy};
 
 use crate::wanted::model::{Inventory, Overrides};
 
@@ -31,7 +33,13 @@ impl MisnamedQuota {
             let used = used.difference(limited).find(|used| bare(used) == bare(named))?;
             Some(MisnamedQuota { named: named.clone(), used: used.clone() })
         };
-        limited.difference(used).filter_map(find_misnamed).collect()
+        // `{shop}-1` is a database of `{shop}`, and no misspelling of `{shop-1}`.
+        let is_database = |named: &Namespace| {
+            named.as_str().rsplit_once('-').is_some_and(|(owner, number)| {
+                number.parse::<u32>().is_ok() && used.iter().any(|it| it.as_str() == owner)
+            })
+        };
+        limited.difference(used).filter(|named| !is_database(named)).filter_map(find_misnamed).collect()
     }
 
     /// Returns the misnamed quotas of a cluster, and the command that corrects all of them.
@@ -62,6 +70,23 @@ pub(super) fn update_notes(before: &Inventory, after: &Inventory, lines: &mut Ve
         let known = MisnamedQuota::of_cluster(before, name).unwrap_or_default().0;
         let new = found.iter().filter(|quota| !known.contains(quota));
         lines.extend(new.map(|quota| format!("note: {quota}; to correct it: {command}")));
+    }
+}
+
+/// Adds a note for each new pair whose keys the quota of another namespace can evict.
+pub(super) fn note_evicted_pairs(before: &Inventory, after: &Inventory, lines: &mut Vec<String>) {
+    for cluster in after.clusters.keys() {
+        let (quotas, known) =
+            (after.quotas_of(cluster), before.pairs_of(cluster).map(|pair| &pair.namespace));
+        let known: BTreeSet<_> = known.gather();
+        for name in after.pairs_of(cluster).map(|pair| &pair.namespace).filter(|name| !known.contains(name)) {
+            let limit =
+                Limit::of(name, &quotas).filter(|it| it.name() != name && it.quota.policy != Policy::Refuse);
+            let note = limit.map(|limit| {
+                format!("note: the quota of {} can evict the keys of {name}, unless that gets its own: help quotas", limit.name())
+            });
+            lines.extend(note.filter(|note| !lines.contains(note)));
+        }
     }
 }
 

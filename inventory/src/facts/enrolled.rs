@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_base::ids::{ClusterName, NodeUuid};
+use dkc_base::ids::{ClusterName, Namespace, NodeUuid};
 use dkc_base::ordering::Gather;
 use dkc_cluster::control::TokensView;
 use dkc_cluster::feed::is_link;
@@ -84,6 +84,28 @@ pub fn tokens(inventory: &Inventory, observed: &ObservedState, cluster: &Cluster
         view.connected.remove(&uuid);
     }
     Some(view)
+}
+
+/// Returns the namespaces of each token that the servers know, and of each slave that has joined with one.
+pub fn granted(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+) -> Vec<Vec<Namespace>> {
+    let Some(view) = tokens(inventory, observed, cluster) else { return Vec::new() };
+    let of_tokens = view.tokens.into_iter().map(|token| token.namespaces);
+    of_tokens.chain(view.enrolled.into_values().map(|slave| slave.namespaces)).collect()
+}
+
+/// Returns the namespaces that a token grants without `owner`. A database of `owner` among them may have the
+/// keys of somebody else.
+pub(crate) fn granted_without(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    owner: &Namespace,
+) -> BTreeSet<Namespace> {
+    granted(inventory, observed, cluster).into_iter().filter(|all| !all.contains(owner)).flatten().gather()
 }
 
 /// Returns the token report of each server that answered.

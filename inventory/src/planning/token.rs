@@ -1,19 +1,20 @@
 //! Plans `token issue` and `token revoke`. Any reachable server can handle their steps. A plan never contains
 //! the secret of a token.
 
-use dkc_base::ids::{ClusterName, NodeUuid};
+use dkc_base::ids::{ClusterName, Namespace, NodeUuid};
 use dkc_cluster::certificate::abbreviated;
-use dkc_cluster::config::Pair;
+use dkc_cluster::config::{DATABASES, Pair};
 use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::{NewToken, TokenEnd};
 use dkc_cluster::token::TokenId;
+use dkc_kv::quota::Limit;
 
 use super::backup::{serving_ring, set_only_step};
 use super::forecast::Draft;
 use super::standby::link::{cut_off_from_partner, describe_revocation};
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::counted;
-use crate::facts::enrolled::tokens;
+use crate::facts::enrolled::{granted, tokens};
 use crate::facts::observed::ObservedState;
 use crate::wanted::model::Inventory;
 use crate::wording::plural::plural;
@@ -73,6 +74,24 @@ pub fn issue_token(
         {
             plan.impact.push(format!(
                 "{shared} is a Redis database of slave {id}, until the next deploy takes it away"
+            ));
+        }
+    }
+    let (earlier, quotas) = (granted(inventory, observed, cluster), inventory.quotas_of(cluster));
+    for name in &token.namespaces {
+        let is_owner = |owner: &&Namespace| {
+            !token.namespaces.contains(owner)
+                && (1..DATABASES).any(|it| owner.database(it).is_ok_and(|it| it == *name))
+        };
+        if let Some(owner) = earlier.iter().filter(|all| all.contains(name)).flatten().find(is_owner) {
+            plan.impact.push(format!("an earlier token for {owner} also grants {name}, as a Redis database"));
+        }
+        if let Some(limit) = Limit::of(name, &quotas).filter(|limit| !token.namespaces.contains(limit.name()))
+        {
+            plan.impact.push(format!(
+                "{name} shares the quota of {} ({}), as a Redis database",
+                limit.name(),
+                limit.quota.policy
             ));
         }
     }

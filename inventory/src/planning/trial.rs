@@ -89,6 +89,7 @@ pub fn upgrade(
     if (ends_hold || request.to == UpgradeTarget::Before) && set.contains_key(FormatHold::PARAMETER) {
         change.unset.push(FormatHold::PARAMETER.to_owned());
     }
+    let mut narrowed = Vec::new();
     if request.to == UpgradeTarget::Before
         && let Some(previous) = previous_vocabulary(inventory, observed, request)
     {
@@ -97,7 +98,10 @@ pub fn upgrade(
         };
         for (name, value) in set.iter().filter(is_unknown) {
             match previous.nearest_setting(name, value) {
-                Some(nearest) => drop(change.set.insert(name.clone(), nearest)),
+                Some(nearest) => {
+                    change.set.insert(name.clone(), nearest);
+                    narrowed.push(name.clone());
+                }
                 None => change.unset.push(name.clone()),
             }
         }
@@ -109,7 +113,8 @@ pub fn upgrade(
         let limit = Setting::Number(VALUE_MAX_BYTES_LIMIT as u64);
         change.set.insert(Parameters::MEMCACHED_VALUE_MAX.to_owned(), limit);
     }
-    let (ungrouped, group_notes) = move_out_of_group(inventory, &change);
+    let (ungrouped, group_notes) =
+        move_out_of_group(inventory, name, &[&change.unset[..], &narrowed].concat());
     let edited = if change.set.is_empty() && change.unset.is_empty() {
         EditOutcome::nothing(inventory)
     } else {
@@ -154,14 +159,18 @@ pub fn upgrade(
     Ok((plan, edited))
 }
 
-/// Moves the parameters that `change` removes from the cluster's configuration group to each of the group's
+/// Moves parameters that the cluster must lose from its configuration group to each of the group's
 /// clusters, so that the others keep their values. Also returns the notes for the plan.
-fn move_out_of_group(inventory: &Inventory, change: &ModifyCluster) -> (Inventory, Vec<String>) {
+fn move_out_of_group(
+    inventory: &Inventory,
+    cluster: &dkc_base::ids::ClusterName,
+    parameters: &[String],
+) -> (Inventory, Vec<String>) {
     let (mut after, mut notes) = (inventory.clone(), Vec::new());
-    let Some(group) = inventory.clusters.get(&change.name).and_then(|it| it.config.as_ref()) else {
+    let Some(group) = inventory.clusters.get(cluster).and_then(|it| it.config.as_ref()) else {
         return (after, notes);
     };
-    for parameter in &change.unset {
+    for parameter in parameters {
         let Some(value) = after.configs.get_mut(group).and_then(|set| set.remove(parameter)) else {
             continue;
         };

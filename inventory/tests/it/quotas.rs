@@ -205,6 +205,26 @@ fn a_restore_into_one_database_counts_against_the_quota_that_it_shares() {
 }
 
 #[test]
+fn a_quota_that_begins_to_evict_other_databases_needs_the_confirmation_word() {
+    let needs_word = |quotas: &str, pair: &str| {
+        let mut stage = filled("app", Policy::Lru, MIB);
+        stage
+            .inventory
+            .slaves
+            .values_mut()
+            .for_each(|slave| slave.pairs[0].namespace = pair.parse().unwrap());
+        configure(&mut stage, quotas);
+        let (impact, needs_word) = apply_config(&stage);
+        assert_eq!(impact.contains("can then evict the keys of"), needs_word, "{impact}");
+        needs_word
+    };
+    assert!(needs_word("app:1GiB:lru:all", "default") && needs_word("site:1GiB:ttl:all", "site-2"));
+    for harmless in ["app:1GiB:refuse:all", "new:1GiB:lru:all", "site:1GiB:lru:all,site-2:1GiB:refuse"] {
+        assert!(!needs_word(harmless, "site-2"), "{harmless}");
+    }
+}
+
+#[test]
 fn a_large_key_can_exceed_the_share_of_its_tablet_in_a_namespace_with_room() {
     let stage = filled("app", Policy::Lru, 2 * MIB);
     let (impact, needs_word) = outcome(restore_live(&stage, growth("app", 1, 2 * MIB, 0)));

@@ -66,7 +66,14 @@ fn a_quota_counts_the_databases_unless_it_is_older_or_another_pair_names_one() {
     let quotas =
         |inventory: &Inventory| inventory.clusters[&app("a").cluster].parameters["quotas"].to_string();
     let limited = |before: &Inventory, name: &str, typed: &str| {
-        edit::set_app_quota(before, &app(name), None, Some(edit::parse_app_quota(typed).unwrap())).inventory
+        edit::set_app_quota(
+            before,
+            &Default::default(),
+            &app(name),
+            None,
+            Some(edit::parse_app_quota(typed).unwrap()),
+        )
+        .inventory
     };
     let plain = "cluster: c0\nservers: [a]\napps: {shop: {hosts: b, password: no}}\n";
     assert_eq!(
@@ -77,6 +84,16 @@ fn a_quota_counts_the_databases_unless_it_is_older_or_another_pair_names_one() {
         applied(&Inventory::empty(), &format!("{plain}quotas: {{'{{shop}}': {{size: 1GiB, policy: lru}}}}"));
     assert_eq!(quotas(&limited(&older, "{shop}", "2GiB:lru")), "{shop}:2GiB:lru");
     assert_eq!(quotas(&limited(&older, "{shop}", "2GiB:lru:all")), "{shop}:2GiB:lru:all");
+    assert_eq!(quotas(&limited(&older, "{shop}", "2GiB:all")), "{shop}:2GiB:refuse:all");
+    let queue = format!("{plain}quotas: {{'{{shop}}-1': {{size: 1GiB, policy: refuse}}}}");
+    let beside = queue.replace("apps: {", "apps: {shop-1: {hosts: b, password: no}, ");
+    assert!(
+        !matched(&applied(&Inventory::empty(), &queue), &beside)
+            .outcome
+            .lines
+            .concat()
+            .contains("correct it")
+    );
     let pairs = "{protocol: redis, listen: 1, namespace: site}, {listen: 2, namespace: site-2}";
     let text = format!("cluster: c0\nservers: [a]\nslaves: [{{host: b, pairs: [{pairs}]}}]\n");
     assert_eq!(quotas(&limited(&applied(&Inventory::empty(), &text), "site", "1GiB:lru")), "site:1GiB:lru");
@@ -85,6 +102,12 @@ fn a_quota_counts_the_databases_unless_it_is_older_or_another_pair_names_one() {
         &(text + "quotas: {site: {size: 1GiB, policy: lru, all_databases: true}}"),
     );
     assert_eq!(quotas(&chosen), "site:1GiB:lru:all");
+    let cache = "cluster: c0\nservers: [a]\nquotas: {site: {size: 1GiB, policy: lru, all_databases: true}}\n";
+    let cached = applied(&Inventory::empty(), cache);
+    let tenant = format!("{cache}apps: {{site-2: {{hosts: b, protocol: memcached}}}}");
+    assert!(refusal(&cached, &tenant).contains("site-2 is a Redis database of site"));
+    let pair = format!("{cache}slaves: [{{host: b, pairs: [{{namespace: site-2}}]}}]");
+    assert!(matched(&cached, &pair).outcome.lines.concat().contains("can evict the keys of site-2"));
     for inventory in [older, chosen] {
         assert!(!matched(&inventory, &described(&inventory)).outcome.is_changed);
     }

@@ -55,7 +55,7 @@ impl Rollout {
                 edited = pinned;
                 observed.hosts.extend(of_partner.hosts);
             }
-            let limited = edit::set_app_quota(&edited.inventory, &app, partner.as_ref(), quota);
+            let limited = edit::set_app_quota(&edited.inventory, &observed, &app, partner.as_ref(), quota);
             edited = edited.and(limited);
             clusters.extend(partner);
         }

@@ -38,9 +38,9 @@ fn line(words: &str) -> String {
 #[test]
 fn values_are_translated_and_other_quotas_are_kept() {
     for (words, end) in [
-        ("maxmemory=512mb", "modify config -c c0 quotas=jobs:2GiB:ttl,shop:512MiB:refuse"),
-        ("MAXMEMORY 2GiB", ",shop:2GiB:refuse"),
-        ("maxmemory_policy=allkeys-lfu maxmemory=3gb", ",shop:3GiB:lru"),
+        ("maxmemory=512mb", "modify config -c c0 quotas=jobs:2GiB:ttl,shop:512MiB:refuse:all"),
+        ("MAXMEMORY 2GiB", ",shop:2GiB:refuse:all"),
+        ("maxmemory_policy=allkeys-lfu maxmemory=3gb", ",shop:3GiB:lru:all"),
         ("maxmemory=0", " quotas=jobs:2GiB:ttl"),
         ("memory-limit=64", " quotas=default:64MiB:lru,jobs:2GiB:ttl"),
         ("maxclients=500", " connections_max=500"),

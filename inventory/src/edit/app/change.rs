@@ -2,14 +2,15 @@
 
 use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_base::units::format_size;
-use dkc_cluster::config::{Pair, PasswordHash, Protocol};
+use dkc_cluster::config::{Pair, PasswordHash, Protocol, Vocabulary};
 use dkc_kv::quota::{self, Quota};
 
 use super::App;
 use super::register::set_tls;
 use crate::edit::pair::{ModifyPair, OldPassword, modify_pair};
 use crate::edit::{Change, EditError, EditOutcome};
-use crate::wanted::model::Inventory;
+use crate::facts::observed::ObservedState;
+use crate::wanted::model::{Inventory, NodeName};
 
 /// Removes all pairs of the application's namespace. Also returns the slaves that have no others. These keep
 /// their pairs until a plan has removed them.
@@ -29,12 +30,13 @@ pub fn unregister_app(inventory: &Inventory, app: &App) -> (EditOutcome, Vec<Sla
 
 /// Parses `SIZE` or `SIZE:POLICY`. Without a policy, writes are refused at the limit, so that no key is lost.
 pub fn parse_app_quota(text: &str) -> Result<Quota, String> {
-    let policy = if text.contains(':') { "" } else { ":refuse" };
+    let (limit, scope) = text.strip_suffix(":all").map_or((text, ""), |limit| (limit, ":all"));
+    let policy = if limit.contains(':') { "" } else { ":refuse" };
     let usage = || format!("a quota is SIZE or SIZE:POLICY, as in 2GiB:lru, not {text}");
-    if text.contains([',', ';', '=']) || text.trim_end_matches(":all").matches(':').count() > 1 {
+    if text.contains([',', ';', '=']) || limit.matches(':').count() > 1 {
         return Err(usage());
     }
-    quota::parse(&format!("app:{text}{policy}"))?.into_values().next().ok_or_else(usage)
+    quota::parse(&format!("app:{limit}{policy}{scope}"))?.into_values().next().ok_or_else(usage)
 }
 
 /// Sets or removes the quota of the application's namespace, and keeps all other quotas. The cluster's
@@ -42,16 +44,24 @@ pub fn parse_app_quota(text: &str) -> Result<Quota, String> {
 /// counts all databases. An existing one is widened only on request, because it may evict their keys.
 pub fn set_app_quota(
     inventory: &Inventory,
+    observed: &ObservedState,
     app: &App,
     partner: Option<&ClusterName>,
     quota: Option<Quota>,
 ) -> EditOutcome {
     let (mut after, mut lines, name) = (inventory.clone(), Vec::new(), &app.namespace);
     let present = inventory.quotas_of(&app.cluster).remove(name);
-    let can_share = app.owns_databases(inventory);
+    let servers = partner.into_iter().chain([&app.cluster]).flat_map(|cluster| inventory.servers_of(cluster));
+    let is_old =
+        |node: NodeName| observed.node(&node).is_some_and(|view| view.vocabulary() < Vocabulary::NEWEST);
+    let obstacle = if servers.into_iter().any(is_old) {
+        Some("a server still runs 0.5.0")
+    } else {
+        (!app.owns_databases(inventory, observed)).then_some("a pair or a token names another one")
+    };
     let quota = quota.map(|typed| {
         let is_wanted = typed.all_databases || present.is_none_or(|old| old.all_databases);
-        Quota { all_databases: can_share && is_wanted, ..typed }
+        Quota { all_databases: obstacle.is_none() && is_wanted, ..typed }
     });
     for cluster in partner.into_iter().chain([&app.cluster]) {
         after.change_quotas(cluster, |quotas| {
@@ -67,13 +77,13 @@ pub fn set_app_quota(
         ));
     }
     if let Some(quota) = quota.filter(|_| app.protocol(inventory) == Some(Protocol::Redis)) {
-        lines.push(match (quota.all_databases, can_share) {
+        lines.push(match (quota.all_databases, obstacle) {
             (true, _) => format!("the Redis databases of {name} share the quota"),
-            (false, true) => {
+            (false, None) => {
                 format!("the quota counts only database 0 of {name}; for all of them: --quota {quota}:all")
             }
-            (false, false) => {
-                format!("the quota counts only database 0 of {name}, because a pair names another one")
+            (false, Some(obstacle)) => {
+                format!("the quota counts only database 0 of {name}, because {obstacle}")
             }
         });
     }
@@ -85,7 +95,9 @@ pub fn copy_quotas(inventory: &Inventory, from: &ClusterName, to: &ClusterName) 
     let wanted = inventory.follow_quotas(to, &inventory.quotas_of(from));
     let (mut after, own) = (inventory.clone(), inventory.quotas_of(to));
     let changed = wanted.iter().filter(|(name, quota)| own.get(name) != Some(quota)).map(|(name, quota)| {
-        format!("{name} has a quota of {} ({}) in {from}", format_size(quota.bytes_max), quota.policy)
+        let (size, scope) =
+            (format_size(quota.bytes_max), if quota.all_databases { ", all databases" } else { "" });
+        format!("{name} has a quota of {size} ({}{scope}) in {from}", quota.policy)
     });
     let lifted = own.keys().filter(|name| !wanted.contains_key(name));
     let lines = changed.chain(lifted.map(|name| format!("{name} has no quota in {from}"))).collect();

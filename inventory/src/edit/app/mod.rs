@@ -14,6 +14,8 @@ use dkc_cluster::config::{Pair, Protocol};
 pub(crate) use register::check_own_keys;
 pub use register::{AppPassword, RegisterApp, register_app_pairs, register_app_slaves};
 
+use crate::facts::enrolled::granted_without;
+use crate::facts::observed::ObservedState;
 use crate::wanted::model::{Inventory, NodeName};
 use crate::wanted::protection::owns_databases;
 
@@ -54,9 +56,15 @@ impl App {
         self.pairs(inventory).first().map(|(_, pair)| pair.protocol)
     }
 
-    /// Returns whether the application has Redis databases, and no pair names one of them.
-    pub fn owns_databases(&self, inventory: &Inventory) -> bool {
+    /// Returns whether the application has Redis databases, and no pair or token names one of them.
+    pub fn owns_databases(&self, inventory: &Inventory, observed: &ObservedState) -> bool {
+        let granted = granted_without(inventory, observed, &self.cluster, &self.namespace);
         owns_databases(&Vec::from_iter(inventory.pairs_of(&self.cluster)), &self.namespace)
+            && self
+                .pairs(inventory)
+                .iter()
+                .flat_map(|(_, pair)| pair.other_databases())
+                .all(|it| !granted.contains(&it))
     }
 
     /// Returns the node name of one of the application's slaves.

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Emulation, Pair, PairCertificate, PasswordHash, Protocol};
+use dkc_kv::quota::Limit;
 
 use super::App;
 use crate::deployment::listeners::listeners;
@@ -188,7 +189,7 @@ fn check_same_service(request: &RegisterApp, id: SlaveId, first: &Pair) -> Resul
 }
 
 /// Refuses the first pair of an application if another pair has its namespace as a database, or serves one of
-/// its databases.
+/// its databases. Also refuses a namespace that shares the quota of another one.
 pub(crate) fn check_own_keys(
     inventory: &Inventory,
     cluster: &ClusterName,
@@ -199,7 +200,13 @@ pub(crate) fn check_own_keys(
         Some((owner, user)) => {
             Err(EditError::SharedKeys { database: user.namespace.clone(), owner: owner.namespace.clone() })
         }
-        None => Ok(()),
+        // The quota outlasts an application that is unregistered, as its keys do.
+        None => match Limit::of(&new.namespace, &inventory.quotas_of(cluster)) {
+            Some(limit) if *limit.name() != new.namespace => {
+                Err(EditError::SharedKeys { database: new.namespace.clone(), owner: limit.name().clone() })
+            }
+            _ => Ok(()),
+        },
     }
 }
 

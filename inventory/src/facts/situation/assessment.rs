@@ -74,6 +74,8 @@ pub struct Assessment {
     pub releases: BTreeMap<String, Vec<MemberNo>>,
     /// The nodes that return to an earlier release at their next start, each with that release.
     pub rolling_back: BTreeMap<NodeName, String>,
+    /// The quotas that the servers enforce.
+    pub quotas: dkc_kv::quota::Quotas,
     /// The namespaces that exceed their quota, or may do so.
     pub over_quota: BTreeMap<Namespace, Excess>,
     /// The continuous backups that can follow the cluster.
@@ -115,6 +117,7 @@ impl Situation {
         let programs = || digests.iter().filter_map(|digest| self.programs.get(*digest));
         assessment.wire_conflict =
             programs().find_map(|one| programs().find_map(|other| one.cannot_speak_with(other)));
+        assessment.quotas = self.quotas.in_force(self.ring.as_ref().map(Ring::map));
         assessment.over_quota = self.quotas.over_quota(self.ring.as_ref().map(Ring::map), self.has_trees());
         if self.has_feed() {
             assessment.followers.clone_from(&self.followers);

@@ -192,28 +192,36 @@ impl Quotas {
         (self.unreported_bytes, self.is_copied) = (primary.unreported_bytes, true);
     }
 
-    /// Returns the namespaces that exceed their quota, or may do so. `has_trees` says whether all servers can
-    /// store collections as trees. If the members disagree, it takes the policy of the last in `by_server`,
-    /// and the smallest quota with that policy.
-    pub(crate) fn over_quota(&self, ring: Option<&RingMap>, has_trees: bool) -> BTreeMap<Namespace, Excess> {
+    fn of_members(&self, ring: Option<&RingMap>) -> Vec<&BTreeMap<Namespace, Quota>> {
         let members = ring.map(|ring| ring.nodes.iter().map(|node| node.node_id).gather::<BTreeSet<_>>());
-        let of_members = self
-            .by_server
-            .iter()
-            .filter(|(server, _)| members.as_ref().is_none_or(|members| members.contains(server)))
-            .map(|(_, quotas)| quotas);
+        let servers = self.by_server.iter();
+        let servers =
+            servers.filter(|(server, _)| members.as_ref().is_none_or(|members| members.contains(server)));
+        servers.map(|(_, quotas)| quotas).collect()
+    }
+
+    /// Returns the quotas of the members. If they disagree, it takes the policy and the databases of the last
+    /// in `by_server`, and the smallest quota with that policy.
+    pub(crate) fn in_force(&self, ring: Option<&RingMap>) -> BTreeMap<Namespace, Quota> {
         let mut in_force = BTreeMap::<Namespace, Quota>::new();
-        for (namespace, quota) in of_members.clone().rev().flatten() {
+        for (namespace, quota) in self.of_members(ring).into_iter().rev().flatten() {
             let known = in_force.entry(namespace.clone()).or_insert(*quota);
-            if quota.policy == known.policy && quota.bytes_max < known.bytes_max {
-                *known = *quota;
+            if quota.policy == known.policy {
+                known.bytes_max = known.bytes_max.min(quota.bytes_max);
             }
         }
+        in_force
+    }
+
+    /// Returns the namespaces that exceed their quota, or may do so. `has_trees` says whether all servers can
+    /// store collections as trees.
+    pub(crate) fn over_quota(&self, ring: Option<&RingMap>, has_trees: bool) -> BTreeMap<Namespace, Excess> {
+        let (of_members, in_force) = (self.of_members(ring), self.in_force(ring));
         let excess = |(namespace, quota): (&Namespace, &Quota)| {
             let limit = Limit::new(namespace, *quota, &in_force);
             let mut excess = self.measure(&limit, self.predates_trees && has_trees);
             excess.differing_servers =
-                of_members.clone().filter(|quotas| quotas.get(namespace) != Some(quota)).count();
+                of_members.iter().filter(|quotas| quotas.get(namespace) != Some(quota)).count();
             (excess.needed_bytes > quota.bytes_max).then(|| (namespace.clone(), excess))
         };
         in_force.iter().filter_map(excess).gather()

@@ -2,12 +2,15 @@
 //!
 //! A lower quota is what the operator asked for, so it gets only an impact line. Growth that may evict keys
 //! or stop writes needs the confirmation word. A restore that is certain to stop at the quota is refused.
+//! A quota that begins to evict the keys of further databases needs the word too.
 
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::text::join;
 use dkc_cluster::config::Protocol;
-use dkc_kv::quota::Policy;
+use dkc_kv::quota::{Limit, Policy};
 
 use super::{RuleInputs, Verdict};
+use crate::facts::enrolled::granted_without;
 use crate::facts::ring_facts::amount;
 use crate::facts::situation::{Cause, Excess, raised_quotas};
 use crate::planning::Refusal;
@@ -46,6 +49,7 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
             Cause::Present | Cause::Standby => verdict.impact.push(line),
         }
     }
+    check_databases(case, verdict);
     case.timeline.undone.iter().for_each(|namespace| check_undo(case, namespace, verdict));
     if grown.iter().any(|(_, excess)| excess.cause == Cause::Conversion) {
         let line = "expiring hash fields and pending stream entries grow too, and tiny ones by more; strings, \
@@ -54,6 +58,35 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     }
     if !grown.is_empty() {
         verdict.impact.push(raise_quotas_command(case, &grown));
+    }
+}
+
+/// Asks for the word if a quota begins to evict the keys of databases that the operator may not mean. These
+/// are the databases that its earlier form left out, and those that a pair or a token names.
+fn check_databases(case: &RuleInputs<'_>, verdict: &mut Verdict) {
+    let (cluster, before) = (&case.timeline.cluster, &case.timeline.before.quotas);
+    let after = &case.timeline.after.assessment.quotas;
+    for (name, quota) in
+        after.iter().filter(|(_, quota)| quota.all_databases && quota.policy != Policy::Refuse)
+    {
+        let is_unchanged = |database: &&Namespace| {
+            Limit::of(database, before)
+                .is_some_and(|old| old.name() == name || old.quota.policy != Policy::Refuse)
+        };
+        let limit = Limit::new(name, *quota, after);
+        let mut added =
+            Vec::from_iter(limit.namespaces()[1..].iter().filter(|database| !is_unchanged(database)));
+        if !added.is_empty() && !before.contains_key(name) {
+            let mut named = granted_without(case.inventory, case.observed, cluster, name);
+            named.extend(case.inventory.pairs_of(cluster).map(|pair| pair.namespace.clone()));
+            added.retain(|database| named.contains(database) || before.contains_key(database));
+        }
+        let databases = match &added[..] {
+            [] => continue,
+            [_, _, _, _, ..] => "its other Redis databases".to_owned(),
+            few => join(few, ", "),
+        };
+        verdict.confirm(format!("the quota of {name} in {cluster} can then evict the keys of {databases}"));
     }
 }
 
