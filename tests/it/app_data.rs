@@ -146,6 +146,8 @@ fn every_command_that_takes_an_applications_name_has_its_three_databases() {
     loopback.ok("--yes -c 'standby promote c1; replace c0 c1'");
     has_all(&live, "the promotion");
     assert_eq!(usage(&loopback, "shop").len(), 3);
+    // The change of layout has given the two rings different versions.
+    loopback.ok("modify app shop --quota 9MiB --yes");
     loopback.ok(&format!("--yes -c 'use c1; unregister app shop; register app shop --on 127.0.0.1 --listen {live} --no-password'"));
     has_all(&live, "a new registration");
 }

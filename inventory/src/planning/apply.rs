@@ -16,7 +16,7 @@ use super::deploy::{
 };
 use super::forecast::Draft;
 use super::gate::Gate;
-use super::header::ring_version;
+use super::header::ring_version_for;
 use super::restart::{meta_leader_last, restart_steps};
 use super::revoke_access::revocation_steps;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, nodes_with_facts};
@@ -96,7 +96,7 @@ pub(super) fn apply_to(
 
     plan.steps = rolling.steps.into_numbered();
     // Even a plan without restarts depends on the ring, because its health checks query these servers.
-    plan.ring_version = ring_version(observed, nodes);
+    plan.ring_version = ring_version_for(&plan, observed, nodes);
     plan.target =
         record_deployed(inventory, &plan.recorded(super::RecordedFact::Deployed)).inventory.generation;
     plan.undo = "undo the inventory change, then apply config again".into();

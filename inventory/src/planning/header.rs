@@ -65,6 +65,19 @@ pub(super) fn ring_version(observed: &ObservedState, nodes: &[NodeName]) -> Opti
     nodes.iter().filter_map(|node| Some(observed.node(node)?.status.as_ref()?.ring_version)).max()
 }
 
+/// Like [`ring_version`], for a plan that may reach several clusters. Only the servers that it changes are
+/// asked before it runs, so the rings of other clusters must not count.
+pub(super) fn ring_version_for(
+    plan: &Plan,
+    observed: &ObservedState,
+    nodes: &[NodeName],
+) -> Option<RingVersion> {
+    let changed = Vec::from_iter(plan.nodes().into_iter().filter(NodeName::is_server));
+    let is_asked =
+        |node: &&NodeName| changed.is_empty() || changed.iter().any(|it| it.cluster() == node.cluster());
+    ring_version(observed, &Vec::from_iter(nodes.iter().filter(is_asked).cloned()))
+}
+
 /// Returns the cluster's servers that know its ring. Any of them can receive a cluster action.
 pub(super) fn endpoints(
     inventory: &Inventory,

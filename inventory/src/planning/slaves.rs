@@ -10,7 +10,7 @@ use super::apply::{ApplyRequest, apply_to};
 use super::authority::{Authorities, AuthorityView};
 use super::deploy::{host_steps, install_refusals, inventory_refusals, node_steps};
 use super::forecast::Draft;
-use super::header::ring_version;
+use super::header::ring_version_for;
 use super::ring_rules::require_ring;
 use super::start::{
     has_started, is_kept, is_running, port_refusals, start_action, start_refusals, taken_port_refusals,
@@ -90,7 +90,8 @@ pub fn update_slaves(
     }
     let mut deployed = plan.recorded(RecordedFact::Deployed);
     deployed.extend(installed.into_iter().filter(|node| observed.node(node).is_some()));
-    plan.ring_version = ring_version(observed, &inventory.servers_of(cluster));
+    plan.ring_version =
+        ring_version_for(&plan, observed, &[inventory.servers_of(cluster), request.others.clone()].concat());
     plan.base = request.base;
     plan.target = record_deployed(inventory, &deployed).inventory.generation;
     plan.accepted.no_quorum = None;
