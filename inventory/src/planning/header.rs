@@ -44,6 +44,27 @@ impl Plan {
         endpoints
     }
 
+    /// Returns whether the steps in `done` have just stopped a slave whose ports the next ones open again.
+    /// An interruption at that point would leave its applications without a listener.
+    pub fn owes_listeners(&self, done: &BTreeSet<u32>) -> bool {
+        use super::HostAction::{ReloadNode, StartNode, StopNode};
+        let of_slave = |step: &super::Step| step.node.as_ref().is_some_and(|node| !node.is_server());
+        let stops =
+            |step: &super::Step| of_slave(step) && matches!(step.action.on_host(), Some(StopNode { .. }));
+        self.steps.iter().enumerate().filter(|(_, step)| done.contains(&step.number) && stops(step)).any(
+            |(at, stop)| {
+                self.steps[at..].iter().find(|step| !stops(step) || step.host != stop.host).is_some_and(
+                    |next| {
+                        next.host == stop.host
+                            && of_slave(next)
+                            && !done.contains(&next.number)
+                            && matches!(next.action.on_host(), Some(StartNode { .. } | ReloadNode { .. }))
+                    },
+                )
+            },
+        )
+    }
+
     /// Returns the nodes for which this plan records `record` in the inventory.
     pub fn recorded(&self, record: super::RecordedFact) -> Vec<NodeName> {
         self.steps

@@ -615,6 +615,8 @@ fn a_slave_restarts_in_place() {
             "wait until c0-slave0 is ready"
         ]
     );
+    let owes = [0, 1, 2].map(|last| plan.owes_listeners(&(1..=last).collect()));
+    assert_eq!(owes, [false, true, false]);
     let text = plan.text();
     assert!(text.contains("1. restart c0-slave0 in place, or stop it if that is not possible\n"), "{text}");
     assert!(text.contains("2. start c0-slave0 (dkcd's own supervisor), if it was stopped\n"), "{text}");

@@ -145,7 +145,8 @@ impl Execution<'_> {
     }
 
     fn must_stop(&self, state: &State) -> bool {
-        state.stop.load(Ordering::Relaxed) || self.interrupt.is_requested()
+        state.stop.load(Ordering::Relaxed)
+            || self.interrupt.is_requested() && !self.plan.owes_listeners(&state.report.lock().done)
     }
 
     async fn run_phase(&self, phase: u32, state: &State) {
