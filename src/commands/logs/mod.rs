@@ -119,7 +119,12 @@ fn selected_nodes(
     args: &Args,
 ) -> Result<Vec<NodeName>, CommandError> {
     let cluster = args.nodes.of.name.as_ref().or(session.current_cluster.as_ref());
-    let entities = Resolver::new(inventory, cluster).all(&args.selectors, None)?;
+    let (resolver, mut selectors) = (Resolver::new(inventory, cluster), args.selectors.clone());
+    // In `logs slave --id 4`, the noun does not stand for all slaves.
+    if !args.nodes.id.is_empty() || !args.nodes.no.is_empty() {
+        selectors.pop_if(|word| Kind::from_noun(word).is_some() && !resolver.is_name(word));
+    }
+    let entities = resolver.all(&selectors, None)?;
     let (clusters, parts): (Vec<Entity>, Vec<Entity>) =
         entities.into_iter().partition(|item| item.kind() == Kind::Cluster);
     let mut nodes: Vec<NodeName> = parts.iter().flat_map(|entity| entity.nodes(inventory)).collect();
