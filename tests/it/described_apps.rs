@@ -59,3 +59,29 @@ fn applications_keep_their_configuration_on_a_new_host_and_in_a_rebuilt_cluster(
     lab.dkc("restore -n c0 /root/backups/last --yes").ok();
     run_on("h3").says("3 3");
 }
+
+#[test]
+#[ignore = "needs root for a lab"]
+fn applications_move_to_the_new_primary_under_systemd_while_one_of_their_hosts_is_lost() {
+    let lab = Lab::up(5, &[3, 4]);
+    lab.sh("h3", "echo 'dkc ALL=(ALL) NOPASSWD:ALL' > /etc/sudoers.d/dkc").ok();
+    let hosts = "  h4: {accept_new: true}\n  h5: {accept_new: true}\napps:";
+    let description = DESCRIPTION.replace("[h2]", "[h3, h4, h5]").replace("apps:", hosts);
+    for (path, text) in [("/root/secrets/jobs", PASSWORD), ("/root/c0.yaml", &description)] {
+        lab.on("admin", &["sh", "-c", r#"mkdir -p /root/secrets && printf %s "$1" > "$0""#, path, text]).ok();
+    }
+    let run_on = |host: &str| lab.on(host, &[PYTHON, "-c", CLIENTS, PASSWORD]).ok();
+    lab.dkc("apply /root/c0.yaml --yes").ok();
+    run_on("h5").says("1 1");
+    lab.dkc("logs slave --id 1").ok().says("c0-slave1").never_says("[c0-slave0]");
+    lab.dkc("standby create c0 --as c1 h2 --yes").ok();
+    lab.dkc("standby promote c1 --yes").ok();
+
+    lab.run(&["kill", "h5"]).ok();
+    lab.dkc("replace c0 c1 --yes").ok().says("is left out, because it does not answer");
+    lab.run(&["kill", "h1"]).ok();
+    run_on("h3").says("2 2");
+    run_on("h4").says("3 3");
+    lab.sh("h3", "systemctl list-units --all 'dkc*'").ok().says("c1-slave").never_says("c0-slave");
+    lab.dkc("deploy -n c1 --dry-run --exit-code").ok();
+}
