@@ -60,6 +60,13 @@ pub(crate) fn from_variable(name: &str) -> Result<Option<NewPassword>, CommandEr
     value.map(|value| checked(&value.to_string_lossy(), &format!("the variable {name}"))).transpose()
 }
 
+/// Returns whether the text is a line of a `.env` file. Base64 has `=` only at its end.
+fn is_assignment(text: &str) -> bool {
+    let is_name =
+        |name: &str| name.chars().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit() || it == '_');
+    text.trim_end_matches('=').split_once('=').is_some_and(|(name, _)| name.len() > 3 && is_name(name))
+}
+
 fn checked(text: &str, source: &str) -> Result<NewPassword, CommandError> {
     let password = text.trim();
     let is_unusable = |letter: char| letter.is_whitespace() || letter.is_control() || letter == '\u{fffd}';
@@ -67,6 +74,8 @@ fn checked(text: &str, source: &str) -> Result<NewPassword, CommandError> {
         format!("it has fewer than {CHARACTERS_MIN} characters, so it could be guessed")
     } else if password.len() > BYTES_MAX {
         format!("it has more than {BYTES_MAX} bytes")
+    } else if is_assignment(password) {
+        "it looks like NAME=VALUE; save only the password".into()
     } else if password.contains(is_unusable) {
         "it has a space, a control character or bytes that are no text".into()
     } else {
@@ -93,9 +102,12 @@ mod tests {
         for bytes in [PASSWORD.as_bytes(), saved.as_bytes(), &utf16] {
             assert_eq!(read(bytes).as_deref(), Ok(PASSWORD));
         }
-        for (text, rule) in
-            [("horse", "fewer"), (&"horse".repeat(60), "more"), ("correct horse battery", "space")]
-        {
+        for (text, rule) in [
+            ("horse", "fewer"),
+            (&"horse".repeat(60), "more"),
+            ("correct horse battery", "space"),
+            ("SHOP_PASSWORD=horse-horse", "NAME=VALUE"),
+        ] {
             let error = read(text.as_bytes()).unwrap_err();
             assert!(error.contains(rule) && !error.contains("horse"), "{error}");
         }
