@@ -154,6 +154,12 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
     let mut work: FuturesUnordered<Work> = FuturesUnordered::new();
     let queries = QueryCounter::default();
     let mut ring = port.ring.subscribe();
+    // A revocation since the handshake has come before this subscription.
+    if !Mutant::RemovedNodeAdmitted.is_active()
+        && let Some(refusal) = port.admission.taken_back(&connection.peer)
+    {
+        return connection.sender.close(&refusal_words(&refusal));
+    }
     let backup = BackupAccess::of(&connection, &port.control);
     let mut held = QueuedFrames::default();
     let ((mut following, mut released), mut ready) =
