@@ -22,7 +22,7 @@ use crate::words::target::Entity;
 /// old slaves are revoked.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  replace -n c0 --no 2 --address 10.77.0.14:8020\n  replace -n c0 --no 2 --address 10.77.0.14 --dry-run\n  replace -n c0 --apps-of 10.77.0.21 --address 10.77.0.23\n  replace -n c0 --apps-to c1"
+    after_help = "EXAMPLES\n  replace -n c0 --no 2 --address 10.77.0.14:8020\n  replace -n c0 --no 2 --address 10.77.0.14 --dry-run\n  replace -n c0 --apps-of 10.77.0.21 --address 10.77.0.23"
 )]
 #[command(add = syntax())]
 pub struct Args {
