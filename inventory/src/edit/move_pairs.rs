@@ -17,7 +17,7 @@ use crate::wanted::siblings::siblings;
 pub struct MovedPairs {
     /// The inventory in which the old slaves have no pairs.
     pub outcome: EditOutcome,
-    /// The slaves that need new files: those that get pairs, and those that announce them.
+    /// The slaves whose configuration changes, because they get a moved pair or tell clients its address.
     pub changed: Vec<NodeName>,
     /// The old slaves, which stay registered until a plan has revoked them.
     pub retired: Vec<SlaveId>,
@@ -126,7 +126,8 @@ fn transfer(
     Ok(added)
 }
 
-/// Returns the cluster's slaves on these hosts, and those that announce their pairs.
+/// Returns the cluster's slaves on these hosts. It adds the slaves with sibling pairs, because those tell
+/// clients the addresses of the moved pairs.
 fn affected_slaves<'h>(
     inventory: &Inventory,
     cluster: &ClusterName,

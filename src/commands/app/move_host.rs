@@ -28,7 +28,7 @@ pub(crate) async fn run(
     }
     let from = inventory.address_of(from);
     let mut members = Vec::from_iter(operation::cluster_hosts(VERB, &inventory, cluster)?);
-    // The new host most likely has the login of the one that it replaces.
+    // Put the old host first, so that its SSH login is the preferred default for the new host.
     members.sort_by_key(|host| *host != from);
     let mut hosts = NewHosts::new(&inventory, members, options.network());
     let named = hosts.add(session, options.applied_to_all(vec![to]), |_| false)?.remove(0);

@@ -185,7 +185,7 @@ pub(crate) fn require_same_default(session: &Session, cluster: &ClusterName) -> 
         .also(choice(&own)))
 }
 
-/// Refuses an empty namespace that only looks like that of an application, such as `shop` for `{shop}`.
+/// Refuses a namespace such as `shop` if it is empty and the application `shop` has its keys in `{shop}`.
 pub(crate) async fn refuse_empty_twin(
     session: &Session,
     cluster: &ClusterName,

@@ -237,7 +237,7 @@ impl Outline {
         self.options.iter().any(|(arg, _)| arg.get_id() == wanted.get_id())
     }
 
-    /// Returns whether the line needs this option, and has neither it nor one that takes its place.
+    /// Returns whether a required option is missing. It is not missing if the line has a conflicting option.
     pub(crate) fn lacks_required(&self, wanted: &Arg) -> bool {
         let mut choices = self.command().get_arg_conflicts_with(wanted).into_iter().chain([wanted]);
         wanted.is_required_set() && !choices.any(|arg| self.has_option(arg))

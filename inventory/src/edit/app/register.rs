@@ -33,7 +33,7 @@ pub struct RegisterApp {
     pub emulate: Option<Emulation>,
     /// The password that the operator asks for.
     pub password: AppPassword,
-    /// Whether the password needs TLS. That of a new application does not by default.
+    /// Whether clients must use TLS. `None` keeps the present setting, and means no for a new application.
     pub needs_tls: Option<bool>,
     /// The operator's own certificate.
     pub certificate: Option<PairCertificate>,

@@ -16,7 +16,8 @@ use crate::edit::{App, EditError};
 use crate::files::yaml::parse_bool;
 use crate::wanted::model::Inventory;
 
-/// The ports that follow from names. They are below those of Kubernetes and of outgoing connections.
+/// The range from which a hash of an application's name picks its default port. It lies below the node ports
+/// of Kubernetes and the ephemeral ports of Linux.
 const PORT_FIRST: u16 = 20_000;
 const PORTS: u16 = 4000;
 

@@ -1,4 +1,4 @@
-//! Gives the slaves of a description their entries, with their own pairs and those of the applications.
+//! Updates the inventory's slaves to match a description. Their pairs come from `slaves` and from `apps`.
 
 use std::collections::BTreeSet;
 

@@ -126,8 +126,8 @@ impl Vocabulary {
                 && (name != FormatHold::PARAMETER || value.to_string() != FormatHold::PREVIOUS.release()))
     }
 
-    /// Returns the value that a program gets instead of one that it cannot read, if it must not lose the
-    /// whole parameter. The previous release limits only database 0 of a namespace.
+    /// Returns `quotas` without `:all` for the previous release, which cannot read that suffix. Omitting the
+    /// parameter instead would lift every quota. Returns `None` for any value that needs no such change.
     pub fn nearest_setting(self, name: &str, value: &Setting) -> Option<Setting> {
         let text = (self < Vocabulary::NEWEST && name == QUOTAS).then(|| value.to_string())?;
         let mut all = quota::parse(&text).ok().filter(|all| all.values().any(|quota| quota.all_databases))?;

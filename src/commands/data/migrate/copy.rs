@@ -193,8 +193,8 @@ fn databases(
     Ok((0..).zip(sources).zip(targets).map(|((number, from), to)| Database { number, from, to }).collect())
 }
 
-/// Tells of each prefix that no key has. One that looks like a pattern or a list is refused, because the keys
-/// that it was meant for would be copied.
+/// Warns of each `--without` prefix that matches no key. If it also looks like a pattern or a list, such as
+/// `jobs:*`, the copy is refused, because it would include the keys that the operator meant to leave out.
 async fn check_prefixes(
     session: &Session,
     origin: &mut Server,

@@ -61,8 +61,9 @@ pub(super) fn check(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// Asks for the word if a quota begins to evict the keys of databases that the operator may not mean. These
-/// are the databases that its earlier form left out, and those that a pair or a token names.
+/// Requires the confirmation word if a plan lets a quota evict keys in further databases. For an existing
+/// quota, every added database counts. For a new one, only a database counts that a pair or a token names,
+/// or that had its own quota.
 fn check_databases(case: &RuleInputs<'_>, verdict: &mut Verdict) {
     let (cluster, before) = (&case.timeline.cluster, &case.timeline.before.quotas);
     let after = &case.timeline.after.assessment.quotas;
