@@ -180,7 +180,7 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
         && *only != Namespace::default()
         && (App { cluster: cluster.clone(), namespace: only.clone() }).owns_databases(&inventory, &observed)
     {
-        namespaces.extend((1..DATABASES).filter_map(|number| only.database(number).ok()));
+        namespaces.extend(only.databases().skip(1));
     }
     let (token, hash) = new_token(session, &inventory, &observed, &cluster)?;
     let ttl = args.reusable_for.unwrap_or(args.ttl);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::{DATABASES, Protocol};
+use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::App;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::quota::Limit;
@@ -88,9 +88,7 @@ pub(crate) fn missed_by(
         found.into_iter().find(|app| app.cluster == *cluster)
     };
     let as_database = || {
-        let owner: Namespace = namespace.as_str().rsplit_once('-')?.0.parse().ok()?;
-        let number =
-            (1..DATABASES).find(|number| owner.database(*number).is_ok_and(|it| it == *namespace))?;
+        let (owner, number) = namespace.as_database()?;
         let app = twin(&owner)
             .filter(|app| has_no_pair(namespace) && app.protocol(inventory) == Some(Protocol::Redis))?;
         Some((app.namespace.database(number).ok()?, app))

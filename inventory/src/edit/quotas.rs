@@ -34,11 +34,8 @@ impl MisnamedQuota {
             Some(MisnamedQuota { named: named.clone(), used: used.clone() })
         };
         // `{shop}-1` is a database of `{shop}`, and no misspelling of `{shop-1}`.
-        let is_database = |named: &Namespace| {
-            named.as_str().rsplit_once('-').is_some_and(|(owner, number)| {
-                number.parse::<u32>().is_ok() && used.iter().any(|it| it.as_str() == owner)
-            })
-        };
+        let is_database =
+            |named: &Namespace| named.as_database().is_some_and(|(first, _)| used.contains(&first));
         limited.difference(used).filter(|named| !is_database(named)).filter_map(find_misnamed).collect()
     }
 

@@ -136,7 +136,7 @@ pub use replace::check_replacement;
 pub use replica_count::apply;
 pub use rescue::{Rescue, RescueRequest, rescue};
 pub use restart::{RestartRequest, restart};
-pub use restoration::{LiveRestoration, NewerSlots, Restoration, database_number};
+pub use restoration::{LiveRestoration, NewerSlots, Restoration};
 pub use restore::{KeyCounts, LiveRestoreRequest, PastPlan, RestoreRequest, restore, restore_live};
 pub use revive::{has_moving_servers, still_stopped};
 pub use ring::{RingRequest, RingSubcommand, ring};

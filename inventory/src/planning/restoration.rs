@@ -1,7 +1,6 @@
 //! Describes the backup that a restore reads, and the records that it selects.
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::config::DATABASES;
 use serde::{Deserialize, Serialize};
 
 /// The location of a backup, and the selection of records to restore from it.
@@ -74,17 +73,11 @@ impl LiveRestoration {
         let Some((other, own)) = self.as_namespace.as_ref().zip(self.from.namespace.as_ref()) else {
             return namespace.clone();
         };
-        match database_number(own, namespace) {
+        match namespace.number_in(own) {
             Some(number) => other.database(number).expect("the plan has checked the length of the name"),
             None => other.settings(),
         }
     }
-}
-
-/// Returns the number that `namespace` has as a Redis database of `first`, which is database 0.
-pub fn database_number(first: &Namespace, namespace: &Namespace) -> Option<u32> {
-    let mut numbers = (0..DATABASES).take_while(|_| namespace.as_str().starts_with(first.as_str()));
-    numbers.find(|number| first.database(*number).is_ok_and(|database| database == *namespace))
 }
 
 impl Restoration {

@@ -3,7 +3,7 @@
 
 use dkc_base::ids::{ClusterName, Namespace, NodeUuid};
 use dkc_cluster::certificate::abbreviated;
-use dkc_cluster::config::{DATABASES, Pair};
+use dkc_cluster::config::Pair;
 use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::{NewToken, TokenEnd};
 use dkc_cluster::token::TokenId;
@@ -79,10 +79,8 @@ pub fn issue_token(
     }
     let (earlier, quotas) = (granted(inventory, observed, cluster), inventory.quotas_of(cluster));
     for name in &token.namespaces {
-        let is_owner = |owner: &&Namespace| {
-            !token.namespaces.contains(owner)
-                && (1..DATABASES).any(|it| owner.database(it).is_ok_and(|it| it == *name))
-        };
+        let is_owner =
+            |owner: &&Namespace| !token.namespaces.contains(owner) && name.number_in(owner).is_some();
         if let Some(owner) = earlier.iter().filter(|all| all.contains(name)).flatten().find(is_owner) {
             plan.impact.push(format!("an earlier token for {owner} also grants {name}, as a Redis database"));
         }

@@ -1,12 +1,11 @@
 //! Finds the pairs that reach the keys of a namespace, and whether these keys need a password.
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::config::Pair;
+use dkc_cluster::config::{Pair, Protocol};
 
 /// Returns whether the namespace is one of the pair's databases 1 to 15.
 pub(crate) fn has_database(pair: &Pair, namespace: &Namespace) -> bool {
-    namespace.as_str().starts_with(pair.namespace.as_str())
-        && pair.other_databases().any(|it| it == *namespace)
+    pair.protocol == Protocol::Redis && namespace.number_in(&pair.namespace).is_some_and(|number| number > 0)
 }
 
 /// Returns whether the namespace has Redis databases, and no pair names one of them. Such a pair may belong

@@ -4,7 +4,7 @@ use std::ops::AddAssign;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ExportedRecord};
-use dkc_inventory::planning::{Restoration, database_number};
+use dkc_inventory::planning::Restoration;
 
 use super::Chunk;
 
@@ -42,7 +42,7 @@ impl<'s> Selection<'s> {
         self.namespace.is_none_or(|only| {
             only == namespace
                 || (self.prefixes.is_empty() && only.settings() == *namespace)
-                || (self.has_databases && database_number(only, namespace).is_some())
+                || (self.has_databases && namespace.number_in(only).is_some())
         })
     }
 

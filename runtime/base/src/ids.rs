@@ -152,6 +152,15 @@ impl FromStr for Namespace {
 }
 /// The suffix that turns the name of a namespace into the name of its settings namespace.
 const SETTINGS: &str = ".settings";
+/// The number of databases of a Redis pair, as in Redis.
+pub const DATABASES: u32 = 16;
+
+/// Splits `NAME-N`, if N is the number of a Redis database from 1 to 15 without a leading zero.
+pub fn split_database(name: &str) -> Option<(&str, u32)> {
+    let (first, digits) = name.rsplit_once('-').filter(|(_, digits)| !digits.starts_with('0'))?;
+    Some((first, digits.parse().ok().filter(|number| *number < DATABASES)?))
+}
+
 impl Namespace {
     /// Parses a name in a message or a row. A name that was parsed before is usually not validated again.
     #[inline]
@@ -169,6 +178,23 @@ impl Namespace {
     /// Fails if that name would be too long.
     pub fn database(&self, number: u32) -> Result<Namespace, BadWord> {
         if number == 0 { Ok(self.clone()) } else { format!("{self}-{number}").parse() }
+    }
+
+    /// Returns this namespace and its databases 1 to 15, in order. It ends before a name that is too long.
+    pub fn databases(&self) -> impl Iterator<Item = Namespace> {
+        (0..DATABASES).map_while(|number| self.database(number).ok())
+    }
+
+    /// Returns the namespace that has this one as one of its databases 1 to 15, and that number.
+    pub fn as_database(&self) -> Option<(Namespace, u32)> {
+        let (first, number) = split_database(self.as_str())?;
+        Some((first.parse().ok()?, number))
+    }
+
+    /// Returns the number of this namespace among the databases of `first`, which is database 0.
+    pub fn number_in(&self, first: &Namespace) -> Option<u32> {
+        let other = || split_database(self.as_str()).filter(|(name, _)| *name == first.as_str());
+        if self == first { Some(0) } else { Some(other()?.1) }
     }
 
     /// Returns whether this is the settings namespace of another namespace.
@@ -384,6 +410,21 @@ uuid_type!(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_database_leads_back_to_its_first_namespace() {
+        let name = |word: &str| word.parse::<Namespace>().unwrap();
+        for first in ["a", "{a}", "a-1", "{a-1}"].map(name) {
+            let numbers = Vec::from_iter(first.databases().map(|it| it.number_in(&first).unwrap()));
+            assert_eq!(numbers, Vec::from_iter(0..DATABASES));
+            assert_eq!(first.database(15).unwrap().as_database(), Some((first, 15)));
+        }
+        for other in ["a-0", "a-01", "a-16", "a-", "a-x", "{a-1}", "a-1.settings"].map(name) {
+            assert_eq!((other.as_database(), other.number_in(&name("a"))), (None, None), "{other}");
+        }
+        assert_eq!(name("ab-1").number_in(&name("a")), None);
+        assert_eq!(name(&"a".repeat(NAME_MAX_BYTES - 2)).databases().count(), 10);
+    }
 
     #[test]
     fn a_namespace_may_begin_with_a_tag() {

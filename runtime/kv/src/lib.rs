@@ -90,8 +90,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// reserved for the row's prefix (kind, expiry, slot, namespace). The memcached parser enforces its own limit
 /// of 250 bytes.
 pub const KEY_MAX_BYTES: usize = 64 * 1024 - 512;
-/// The number of databases of a Redis pair, as in Redis.
-pub const DATABASES: u32 = 16;
 /// The default of the parameter `value_max_bytes`.
 pub const VALUE_MAX_BYTES_DEFAULT: usize = 1024 * 1024;
 /// The upper bound of the parameter `value_max_bytes`.

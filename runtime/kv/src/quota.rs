@@ -8,7 +8,6 @@ use dkc_base::ids::Namespace;
 use dkc_base::units::Unit;
 use serde::{Deserialize, Serialize};
 
-use crate::DATABASES;
 use crate::operation::{Act, KeyAct, Operation, Operations};
 use crate::reader::{BadBytes, unpack};
 
@@ -83,15 +82,14 @@ pub struct Limit {
 impl Limit {
     /// Returns the limit of a quota that is set for `name`. `others` may have quotas of its databases.
     pub fn new(name: &Namespace, quota: Quota, others: &Quotas) -> Limit {
-        let numbers = 1..if quota.all_databases { DATABASES } else { 1 };
-        let databases = numbers.filter_map(|number| name.database(number).ok());
+        let databases = name.databases().skip(1).take_while(|_| quota.all_databases);
         let sharing = databases.filter(|database| !others.contains_key(database));
         Limit { quota, namespaces: std::iter::once(name.clone()).chain(sharing).collect() }
     }
 
     /// Returns the limit that counts the namespace's keys.
     pub fn of(namespace: &Namespace, quotas: &Quotas) -> Option<Limit> {
-        let owner = || namespace.as_str().rsplit_once('-')?.0.parse::<Namespace>().ok();
+        let owner = || Some(namespace.as_database()?.0);
         let (name, quota) = quotas.get_key_value(namespace).or_else(|| quotas.get_key_value(&owner()?))?;
         Some(Limit::new(name, *quota, quotas)).filter(|limit| limit.namespaces.contains(namespace))
     }

@@ -13,7 +13,7 @@ use dkc_router::{RouteError, Router};
 use parking_lot::Mutex;
 
 use crate::credentials::Credentials;
-use crate::databases::{DATABASES, Databases};
+use crate::databases::Databases;
 
 /// Keeps the credentials of one pair in step with the configuration and with the router's names.
 pub(crate) struct TwinPairs {
@@ -35,10 +35,6 @@ pub(super) fn databases(router: &Router, opened_as: &Namespace, pair: &Pair, all
     let renamed =
         |pair: &Pair| Pair { namespace: router.in_family_of(opened_as, &pair.namespace), ..pair.clone() };
     Databases::for_pair(&renamed(pair), &Vec::from_iter(all.iter().map(renamed)))
-}
-
-fn database_number(namespace: &Namespace) -> Option<u32> {
-    namespace.as_str().rsplit_once('-')?.1.parse().ok().filter(|number| (1..DATABASES).contains(number))
 }
 
 impl TwinPairs {
@@ -77,7 +73,7 @@ impl TwinPairs {
     }
 
     pub(crate) async fn ask_about_database(&self, number: u32) -> Result<(), RouteError> {
-        self.ask(self.candidates(|pair| database_number(&pair.namespace) == Some(number))).await
+        self.ask(self.candidates(|pair| pair.namespace.as_database().is_some_and(|it| it.1 == number))).await
     }
 
     pub(crate) async fn ask_about_password(&self, password: &[u8]) -> Result<(), RouteError> {
@@ -90,7 +86,7 @@ impl TwinPairs {
     fn candidates(&self, is_wanted: impl Fn(&Pair) -> bool) -> Vec<Namespace> {
         let is_candidate = |pair: &&Pair| {
             (self.credentials.has_password() || pair.password_sha256.is_some())
-                && database_number(&pair.namespace).is_some()
+                && pair.namespace.as_database().is_some()
                 && self.router.in_family_of(&self.opened_as, &pair.namespace).tag().is_some()
                     != self.opened_as.tag().is_some()
                 && is_wanted(pair)

@@ -10,7 +10,7 @@ use dkc_base::ids::{Namespace, NodeAddress};
 use dkc_base::ordering::Order;
 use dkc_cluster::config::sizing::{SharedHost, fit};
 use dkc_cluster::config::{
-    DATABASES, Emulation, NodeConfig, Pair, Parameter, Parameters, PasswordHash, Protocol, paths,
+    Emulation, NodeConfig, Pair, Parameter, Parameters, PasswordHash, Protocol, paths,
 };
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_node::directory_lock::DirectoryLock;
@@ -136,7 +136,7 @@ fn all_parameters(given: &[String], conf: &RedisConf) -> Result<Vec<String>, Fai
             return Err(invalid("maxmemory and --parameter quotas exclude each other"));
         }
         let namespace: Namespace = REDIS_NAMESPACE.parse().map_err(invalid)?;
-        let databases = (0..DATABASES).filter_map(|number| namespace.database(number).ok());
+        let databases = namespace.databases();
         let quotas: Vec<String> = databases.map(|database| format!("{database}:{quota}")).collect();
         all.push(format!("quotas={}", quotas.join(",")));
     }

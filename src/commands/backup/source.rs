@@ -4,8 +4,8 @@
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::text::join;
 use dkc_inventory::model::Inventory;
+use dkc_inventory::planning::Restoration;
 use dkc_inventory::planning::forecast::Growth;
-use dkc_inventory::planning::{Restoration, database_number};
 use dkc_inventory::twins::MovedNamespace;
 
 use super::{
@@ -109,7 +109,7 @@ impl OpenedBackup<'_> {
     /// Refuses to restore a whole namespace without the Redis databases that the backup has.
     pub(crate) fn refuse_other_databases(&self) -> Result<(), CommandError> {
         let Some(name) = &self.namespace else { return Ok(()) };
-        let numbers = self.twins.namespaces().filter_map(|stored| database_number(name, stored));
+        let numbers = self.twins.namespaces().filter_map(|stored| stored.number_in(name));
         let numbers = std::collections::BTreeSet::from_iter(numbers.filter(|number| *number > 0));
         if numbers.is_empty() {
             return Ok(());

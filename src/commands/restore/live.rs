@@ -136,7 +136,7 @@ fn has_databases(
         pairs().filter(|pair| pair.namespace == own).map(|pair| pair.protocol == Protocol::Redis).max()?;
     let is_alone = |first: &Namespace| {
         first.database(DATABASES - 1).is_ok()
-            && pairs().all(|pair| planning::database_number(first, &pair.namespace).is_none_or(|it| it == 0))
+            && pairs().all(|pair| pair.namespace.number_in(first).is_none_or(|it| it == 0))
     };
     (!is_redis || as_namespace.iter().chain([&own, namespace]).all(is_alone)).then_some(is_redis)
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{Emulation, PasswordHash, Protocol, SocketAccess};
 
-pub use dkc_kv::DATABASES;
+pub use dkc_base::ids::DATABASES;
 
 /// An address on which a slave listens for applications, with its protocol, namespace and options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,8 +142,7 @@ impl Pair {
 
     /// Returns the namespaces of the databases 1 to 15. A memcached pair has none.
     pub fn other_databases(&self) -> impl Iterator<Item = Namespace> {
-        let numbers = (1..DATABASES).filter(|_| self.protocol == Protocol::Redis);
-        numbers.filter_map(|number| self.namespace.database(number).ok())
+        self.namespace.databases().skip(1).take_while(|_| self.protocol == Protocol::Redis)
     }
 
     /// Returns whether clients can move between the two pairs, because both emulate the same deployment for

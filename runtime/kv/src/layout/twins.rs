@@ -2,10 +2,8 @@
 //!
 //! A twin's *family* is the namespace itself, its databases 1 to 15 and the settings namespace of each.
 
-use dkc_base::ids::{BadWord, Namespace};
+use dkc_base::ids::{BadWord, Namespace, split_database};
 use serde::{Deserialize, Serialize};
-
-use crate::DATABASES;
 
 /// The two names under which the same data can be stored.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -66,10 +64,8 @@ impl Twins {
     /// Returns the twin to whose family the namespace belongs, if any.
     pub fn side_of(&self, namespace: &Namespace) -> Option<Serving> {
         let side = Serving::of(namespace);
-        let suffix = namespace.owner().strip_prefix(self.name(side)?.as_str())?;
-        let is_database =
-            |digits: &str| !digits.starts_with('0') && digits.parse::<u32>().is_ok_and(|n| n < DATABASES);
-        (suffix.is_empty() || suffix.strip_prefix('-').is_some_and(is_database)).then_some(side)
+        let (name, first) = (namespace.owner(), self.name(side)?.as_str());
+        (name == first || split_database(name).is_some_and(|(owner, _)| owner == first)).then_some(side)
     }
 
     /// Returns the name that a member of either family has in the family of `twin`. Returns `None` for other
@@ -84,7 +80,7 @@ impl Twins {
 
     /// Returns all namespaces of one twin.
     pub fn family(&self, twin: Serving) -> Vec<Namespace> {
-        let databases = (0..DATABASES).filter_map(|number| self.name(twin)?.database(number).ok());
+        let databases = self.name(twin).into_iter().flat_map(Namespace::databases);
         databases.flat_map(|database| [database.clone(), database.settings()]).collect()
     }
 

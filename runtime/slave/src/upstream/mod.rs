@@ -529,9 +529,7 @@ impl Upstream {
     /// and maps to the upstream's configured database plus N.
     fn database_of(&self, namespace: &Namespace) -> u32 {
         let namespace = self.router.in_family_of(&self.namespace, namespace);
-        let suffix = namespace.as_str().strip_prefix(self.namespace.as_str());
-        self.nodes.first_database()
-            + suffix.and_then(|suffix| suffix.strip_prefix('-')?.parse().ok()).unwrap_or(0)
+        self.nodes.first_database() + namespace.number_in(&self.namespace).unwrap_or(0)
     }
 }
 

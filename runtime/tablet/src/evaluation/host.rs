@@ -2,7 +2,7 @@
 //! script may use, and passes the operations to an [`Executor`].
 
 use bytes::Bytes;
-use dkc_cluster::config::DATABASES;
+use dkc_base::ids::{DATABASES, split_database};
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::{self, LeaderQueryKind, Message};
 use dkc_kv::number::parse_exact;
@@ -251,8 +251,8 @@ impl<E: Executor> RunningScript<'_, E> {
     /// Notes the selected database. The number of the script's own is the end of the namespace's name.
     fn select(&mut self, args: &[Bytes]) -> Value {
         let database = |number: i64| u32::try_from(number).ok().filter(|number| *number < DATABASES);
-        let suffix = self.executor.request().key.namespace.as_str().rsplit_once('-').map(|(_, it)| it);
-        let own = suffix.and_then(|it| parse_exact(it.as_bytes())).and_then(database).unwrap_or(0);
+        let own =
+            split_database(self.executor.request().key.namespace.as_str()).map_or(0, |(_, number)| number);
         match args.get(1).and_then(|number| parse_exact(number)).map(database) {
             Some(Some(number)) => {
                 self.other_database = (number != own).then_some(number);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::config::{DATABASES, Pair, Protocol};
+use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use tokio::time::Instant;
@@ -190,8 +190,7 @@ impl Connection {
 
 /// Returns the number of the pair's Redis database that has the namespace.
 fn database_number(pair: &Pair, namespace: &Namespace) -> Option<u32> {
-    let is_match = |number: &u32| pair.namespace.database(*number).is_ok_and(|item| item == *namespace);
-    (0..DATABASES).find(is_match).filter(|_| pair.protocol == Protocol::Redis)
+    namespace.number_in(&pair.namespace).filter(|_| pair.protocol == Protocol::Redis)
 }
 
 /// Returns whether a slave of the cluster has a Redis pair that serves the namespace.

@@ -97,8 +97,7 @@ impl Hubs {
         if let Some((_, allowed)) = known.filter(|(at, _)| at.elapsed() < ALLOWED_TTL) {
             return allowed;
         }
-        let others: Vec<Namespace> =
-            (1..DATABASES).filter_map(|number| first.database(number).ok()).collect();
+        let others: Vec<Namespace> = first.databases().skip(1).collect();
         let (mut probes, mut allowed) = (Vec::new(), vec![first.clone()]);
         for namespace in &others {
             let question = LeaderQueryKind::Subscribers(TopicKind::Channel, Vec::new());
