@@ -1,5 +1,5 @@
 # Everything on this machine: what `dkc playground` makes, with ports of its own choice.
-version: 1
+version: 2
 generation: 4
 hosts:
   localhost:

@@ -1,7 +1,7 @@
 # Three servers and a machine of applications with one slave: the inventory after these lines.
 #   register host 10.77.0.21; register cluster --name c0 10.77.0.11:8020 10.77.0.12:8020 10.77.0.13:8020
 #   register slave --cluster c0 --host 10.77.0.21; register pair --id 0
-version: 1
+version: 2
 generation: 4
 hosts:
   10.77.0.11:

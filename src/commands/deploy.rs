@@ -147,7 +147,7 @@ async fn deploy(
     for name in
         nodes.iter().filter(|node| node.is_server()).map(|node| node.cluster()).gather::<BTreeSet<_>>()
     {
-        fitted = fit_new_cluster(session, fitted, &observed, name, false).await?;
+        fitted = fit_new_cluster(session, fitted, &observed, name).await?;
     }
     let inventory = fitted.inventory.clone();
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).gather();

@@ -173,7 +173,7 @@ async fn launch(
         // does not cause a refusal.
         edited = edit_inventory(session, &args, &hosts)?;
     }
-    carry_out(session, "launch", &args.of.name, edited, records, args.shape.tablets.is_some()).await?;
+    carry_out(session, "launch", &args.of.name, edited, records).await?;
     if !session.settings.dry_run {
         let lines = status::connections(&session.inventory()?, args.of.name.as_str());
         lines.iter().for_each(|line| session.ui.say(line));
@@ -276,12 +276,11 @@ pub(crate) async fn carry_out(
     name: &ClusterName,
     edited: EditOutcome,
     restore: Option<CheckedBackup>,
-    has_chosen_tablets: bool,
 ) -> Result<(), CommandError> {
     let hosts = operation::cluster_hosts(verb, &edited.inventory, name)?;
     let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
     let (edited, observed) = operation::observe_planned(session, verb, edited, scope).await?;
-    let edited = fit_new_cluster(session, edited, &observed, name, has_chosen_tablets).await?;
+    let edited = fit_new_cluster(session, edited, &observed, name).await?;
     let inventory = &edited.inventory;
     let past = if restore.is_some() { operation::past(&session.store.journal_dir()) } else { Vec::new() };
     let (restore, notes, growth) =

@@ -231,8 +231,7 @@ async fn restore(session: &mut Session, args: Args, moves: Moves) -> Result<(), 
         // does not cause a refusal.
         let hosts = NewHosts::new(&session.inventory()?, Vec::new(), options.network());
         let (edited, _) = hosts.edit_with_servers(session, "restore", &servers, register).await?;
-        return launch::carry_out(session, "restore", &cluster, edited, Some(records), tablets.is_some())
-            .await;
+        return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
     }
     let hosts = operation::cluster_hosts("restore", &session.inventory()?, &cluster)?;
     let CheckedBackup { records, notes, growth } = source.check(session, &session.inventory()?, &cluster)?;

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
 use dkc_base::ordering::Order;
 use dkc_cluster::config::{Parameter, Setting};
-use dkc_inventory::document::Document;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::parameters::{Origin, ResolvedParameter};
 use dkc_inventory::show::{self, ClusterFilter, HostFilter, PairFilter, SlaveFilter};
@@ -236,15 +235,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
 pub(crate) fn describe(session: &Session, args: &ClusterFilterArgs) -> Result<(), CommandError> {
     let name = session.cluster_name(args.filter().name.as_ref())?;
     let inventory = session.inventory()?;
-    let mut description = spec::describe(&inventory, &name)?;
-    if let Document::Map(sections) = &mut description
-        && let Some((_, Document::Map(hosts))) = sections.iter_mut().find(|(section, _)| section == "hosts")
-    {
-        // A key's path is valid only on this machine.
-        hosts
-            .iter_mut()
-            .for_each(|(host, fields)| add_login(session, &inventory, host, fields, &["ssh_address"]));
-    }
+    let description = spec::describe(&inventory, &name)?;
     match session.settings.output {
         Some(Format::Json | Format::Jsonl) => {
             let listing = Listing { documents: vec![description], ..Listing::default() };
@@ -272,13 +263,7 @@ pub(super) async fn listing(session: &mut Session, show_args: &Args) -> Result<L
         Args::Namespace(cluster_args) => {
             namespaces::listing(session, &session.cluster_name(cluster_args.name.as_ref())?).await?
         }
-        Args::Host(args) => {
-            let mut shown = show::show_hosts(inventory, &args.filter())?;
-            for (row, fields) in shown.rows.iter().zip(&mut shown.documents) {
-                add_login(session, inventory, &row[0], fields, &["ssh_alias", "ssh_address", "ssh_key"]);
-            }
-            shown.into()
-        }
+        Args::Host(args) => show::show_hosts(inventory, &args.filter())?.into(),
         Args::Cluster(args) => show::show_clusters(inventory, &args.filter())?.into(),
         Args::Slave(args) => show::show_slaves(inventory, &args.filter())?.into(),
         Args::Pair(args) if args.apps => {
@@ -450,18 +435,4 @@ fn owner(name: &str, arguments: &[String], context: &Context) -> Owner {
         }
         _ => false,
     })
-}
-
-/// Adds the `wanted` parts of a host's login to its fields.
-fn add_login(session: &Session, inventory: &Inventory, host: &str, fields: &mut Document, wanted: &[&str]) {
-    let host = host.parse::<HostAddress>().ok().and_then(|address| inventory.hosts.get_key_value(&address));
-    let (Some((address, host)), Document::Map(fields)) = (host, fields) else { return };
-    let details = session.host_details(address).valid_for(host);
-    for (name, value) in [
-        ("ssh_alias", host.ssh_alias.as_ref().map(ToString::to_string)),
-        ("ssh_address", details.ssh_address.map(|address| address.to_string())),
-        ("ssh_key", details.identity_file.map(|file| file.display().to_string())),
-    ] {
-        fields.extend(value.filter(|_| wanted.contains(&name)).map(|value| (name.to_owned(), value.into())));
-    }
 }

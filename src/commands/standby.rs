@@ -332,7 +332,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         let hosts = operation::hosts_of_clusters("standby", &edited.inventory, &[&primary, &standby])?;
         let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
         let (edited, observed) = operation::observe_planned(session, "standby", edited, scope).await?;
-        let edited = fit_new_cluster(session, edited, &observed, &standby, tablets.is_some()).await?;
+        let edited = fit_new_cluster(session, edited, &observed, &standby).await?;
         request.launch = Some(launch::request(session, request.operation.clone(), &standby, &edited)?);
         (edited.inventory.clone(), observed, Some(edited))
     };

@@ -55,10 +55,15 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     Ok(())
 }
 
-/// Returns an earlier generation with the facts that no undo can revert, and notes its hosts' logins.
+/// Returns an earlier generation with the facts that no undo can revert.
 fn restored(session: &Session, generation: Generation, now: &Inventory) -> Result<Inventory, CommandError> {
-    let earlier = session.store.load_generation(generation)?;
-    session.store.note_hosts_of(&earlier, now)?;
+    let mut earlier = session.store.load_generation(generation)?;
+    // A machine id was observed and not set, so the same host keeps its newest one.
+    for (address, host) in &mut earlier.hosts {
+        if let Some(same) = now.hosts.get(address).filter(|same| same.host_key == host.host_key) {
+            host.machine_id.clone_from(&same.machine_id);
+        }
+    }
     Ok(edit::keep_recorded(earlier, now))
 }
 

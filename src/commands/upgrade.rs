@@ -19,10 +19,11 @@ use crate::hosts::observe::{self, Scope};
 use crate::words::arguments::NamedCluster;
 use crate::words::syntax::{Mark, Shape, Syntax};
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::{FormatHold, Setting};
+use dkc_cluster::config::{FormatHold, Setting, Vocabulary};
 use dkc_inventory::edit::{self, EditOutcome, ModifyCluster};
-use dkc_inventory::model::Inventory;
+use dkc_inventory::model::{Cluster, Inventory, NodeName};
 use dkc_inventory::planning::Holding;
+use dkc_inventory::yaml::FileVersion;
 
 /// Upgrade the program of a cluster, node by node
 ///
@@ -52,7 +53,7 @@ pub struct Args {
     /// Allow newer disk formats at once, so that a write can prevent the rollback
     #[arg(long, conflicts_with_all = ["rollback", "hold_formats"])]
     pub no_hold: bool,
-    /// End the hold of the disk formats, and give up the rollback
+    /// End the hold of the disk formats, convert an older inventory file, and give up the rollback
     #[arg(long, conflicts_with_all = ["to", "rollback", "hold_formats", "no_hold", "without_slaves"])]
     pub finish: bool,
     /// Leave the slaves as they are
@@ -114,7 +115,8 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     nodes.retain(|node| node.is_server() || !request.without_slaves);
     plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("upgrade"))?;
-    if !plan.is_empty() && planning::ignores_default_user(&inventory, &observed, &request) {
+    let is_going_back = planning::installs_previous_release(&inventory, &observed, &request);
+    if !plan.is_empty() && is_going_back && !request.without_slaves {
         plan.impact.extend(check_default_user(session, &inventory, &request.cluster).await?);
     }
     let partner =
@@ -125,6 +127,10 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         let of_partner = observe::observe(&session.fleet, &inventory, &scope).await;
         plan.impact.extend(planning::upgrade_order_warning(&inventory, &observed, &of_partner, &request));
     }
+    let is_applied = !plan.is_empty();
+    let converts = is_going_back && !plan.is_empty() && session.store.file_version() == FileVersion::Two;
+    plan.impact
+        .extend(converts.then(|| "the inventory file returns to version 1, which dkc 0.5.0 can read".into()));
     let mut changes = InventoryChanges::default();
     if edited.is_changed {
         // The plan writes the edited parameters, so a node that was up to date stays so.
@@ -132,9 +138,19 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         nodes.retain(|node| !undeployed.contains(node));
         changes = InventoryChanges { deployed: nodes, first: Some(edited), ..changes };
     }
-    let has_verdict = session.is_on_screen() && !plan.is_empty() && !session.settings.dry_run;
-    operation::carry_out(session, plan, changes).await?;
-    if has_verdict {
+    let Some(approved) = operation::approve(session, plan, changes).await? else { return Ok(()) };
+    // This comes before the steps, so that the old shell works after an interruption too.
+    if converts {
+        session.lock()?.convert(FileVersion::One)?;
+    }
+    operation::carry_out_approved(session, approved).await?;
+    if is_applied && !is_going_back && session.store.file_version() == FileVersion::One {
+        session.ui.say(&format!(
+            "dkc 0.5.0 can still read the inventory. Once no shell or timer uses it: upgrade {} --finish",
+            request.cluster
+        ));
+    }
+    if is_applied && session.is_on_screen() {
         let summary = super::status::summary_line(session, &request.cluster).await?;
         session.ui.say(&summary);
     }
@@ -142,12 +158,20 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
 }
 
 /// Removes the parameter `hold_formats`, and applies the configuration. The edit is saved with the operation.
+/// Then converts the inventory file, if the cluster runs this release and no other one is held.
 async fn finish(session: &mut Session, cluster: ClusterName, allow_silent: bool) -> Result<(), CommandError> {
     let clusters = vec![cluster.clone()];
     let hosts = apply::hosts(&session.inventory()?, &clusters);
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let (known, name) = (&inventory.clusters[&cluster], FormatHold::PARAMETER.to_owned());
     let hold = inventory.parameters_of(known).unwrap_or_default().format_hold();
+    let is_newest =
+        |node: &NodeName| observed.node(node).is_none_or(|it| it.vocabulary() == Vocabulary::NEWEST);
+    let is_held =
+        |other: &Cluster| inventory.parameters_of(other).unwrap_or_default().format_hold().is_some();
+    let converts = session.store.file_version() == FileVersion::One
+        && inventory.nodes_of(&cluster).iter().all(is_newest)
+        && !inventory.clusters.values().any(|other| other.id != known.id && is_held(other));
     let mut change = ModifyCluster::parameters(cluster, Default::default(), Vec::new());
     let group = known.config.as_ref().and_then(|group| inventory.configs.get(group));
     if group.is_some_and(|group| group.contains_key(&name)) {
@@ -162,8 +186,17 @@ async fn finish(session: &mut Session, cluster: ClusterName, allow_silent: bool)
     let mut plan =
         apply::plan_config(session, (&edited.inventory, &observed), clusters, allow_silent, false)?;
     plan.base = inventory.generation;
+    let conversion = "the inventory file gets version 2, which dkc 0.5.0 cannot read";
+    plan.impact.extend((converts && !plan.is_empty()).then(|| conversion.to_owned()));
     let changes = InventoryChanges { first: hold.map(|_| edited), ..InventoryChanges::of_plan(&plan) };
-    operation::carry_out(session, plan, changes).await
+    operation::carry_out(session, plan, changes).await?;
+    if converts && session.settings.dry_run {
+        session.ui.say("would convert the inventory file to version 2, which dkc 0.5.0 cannot read");
+    } else if converts {
+        session.lock()?.convert(FileVersion::Two)?;
+        session.ui.say("converted the inventory file to version 2, which dkc 0.5.0 cannot read");
+    }
+    Ok(())
 }
 
 /// Refuses older slaves while the Redis user `default` is off, because they would admit it. A cluster that

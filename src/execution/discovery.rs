@@ -25,7 +25,6 @@ use crate::errors::CommandError;
 use crate::execution::operation;
 use crate::execution::operation::host_record::is_machine_id;
 use crate::execution::session::Session;
-use crate::hosts::fleet::HostDetails;
 use crate::hosts::observe::Scope;
 
 /// Maximum number of rounds. Each round adds the hosts that the previous one discovered.
@@ -92,7 +91,7 @@ pub(crate) async fn discover(session: &mut Session, search: Search<'_>) -> Resul
         let added = search.add_logins(session, &mut logins, &next, &recorded);
         if search.follow.is_none() || next.is_empty() || rounds >= ROUNDS_MAX {
             fetch.hosts.extend(added.into_iter().map(|host| (host.clone(), logins.hosts[&host].clone())));
-            complete_new_hosts(session, &saved, &mut fetch);
+            complete_new_hosts(&saved, &mut fetch);
             return Ok(Discovery { saved, fetch });
         }
         session.ui.say(&format!("asking {}", join(&next, " ")));
@@ -100,14 +99,13 @@ pub(crate) async fn discover(session: &mut Session, search: Search<'_>) -> Resul
 }
 
 /// Gives each new host the data directory and the machine id with which its nodes were found.
-fn complete_new_hosts(session: &Session, saved: &Inventory, fetch: &mut Fetch) {
+fn complete_new_hosts(saved: &Inventory, fetch: &mut Fetch) {
     for (address, entry) in fetch.hosts.iter_mut().filter(|(address, _)| saved.host(address).is_none()) {
         let Some(facts) = fetch.observed.facts(address) else { continue };
         let found = Host { data_dir: Some(facts.root.clone()), ..entry.clone() };
         if facts.nodes.values().any(|view| view.exists) && edit::is_valid_host(&found) {
-            *entry = found;
-            let machine = facts.machine_id.clone().filter(|id| !entry.local && is_machine_id(id));
-            session.note_host(address, HostDetails { machine, ..session.host_details(address) });
+            let machine_id = facts.machine_id.clone().filter(|id| !entry.local && is_machine_id(id));
+            *entry = Host { machine_id, ..found };
         }
     }
 }
@@ -140,7 +138,7 @@ impl Search<'_> {
     ) -> Vec<HostAddress> {
         let first = || self.named.iter().chain(&self.also);
         let login = self.follow.clone().unwrap_or_else(|| default_login(logins, first()));
-        let identity_file = first().find_map(|host| session.host_details(host).identity_file);
+        let ssh_key = first().find_map(|host| logins.hosts.get(host)?.ssh_key.clone());
         let mut from_records = Vec::new();
         for address in hosts {
             if logins.host(address).is_some() {
@@ -148,9 +146,9 @@ impl Search<'_> {
             }
             let settings = recorded.settings(logins, address, &login);
             from_records.extend(settings.is_some().then(|| address.clone()));
-            let (entry, details) = settings.unwrap_or_else(|| (login.clone(), HostDetails::default()));
-            session.note_host(address, HostDetails { identity_file: identity_file.clone(), ..details });
+            let entry = Host { ssh_key: ssh_key.clone(), ..settings.unwrap_or_else(|| login.clone()) };
             logins.hosts.insert(address.clone(), entry);
+            session.store.sightings().has_new_hosts = true;
         }
         from_records
     }
@@ -209,7 +207,7 @@ pub(crate) fn default_login<'a>(
     mut hosts: impl Iterator<Item = &'a HostAddress>,
 ) -> Host {
     let like = hosts.find_map(|host| inventory.hosts.get(host).filter(|host| !host.local));
-    let mut like = like.cloned().unwrap_or_else(Host::with_defaults);
+    let mut like = like.map_or_else(Host::with_defaults, Host::for_another_host);
     like.data_dir.take_if(|dir| edit::is_default_data_dir(dir));
-    Host { group: Vec::new(), host_key: Vec::new(), zone: None, ssh_alias: None, ..like }
+    like
 }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::{ClusterName, ConfigName, HostAddress, Namespace};
+use dkc_base::ids::{ClusterName, ConfigName, Namespace};
 use dkc_base::text::join;
 use dkc_cluster::config::{Pair, Protocol};
 use dkc_inventory::edit::{EditError, EditOutcome};
@@ -14,7 +14,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::planning::{Detail, Plan, Screen, Target};
 
 use crate::errors::{Advice, CommandError, Exit, changes, codes, remedy};
-use crate::hosts::fleet::{Fleet, HostDetails};
+use crate::hosts::fleet::Fleet;
 use crate::interrupt::Interrupt;
 use crate::local::store::{InventoryGuard, Store};
 use crate::ui::{Answer, Format, HostNames, Listing, Ui};
@@ -125,7 +125,6 @@ impl Session {
     pub fn inventory(&self) -> Result<Inventory, CommandError> {
         let inventory = self.store.load()?;
         self.fleet.know_jump_hosts(inventory.jump_pins());
-        self.fleet.know_hosts(self.store.host_details()?);
         if let Some(ports) = self.fleet.node_ports() {
             ports.know(&inventory);
         }
@@ -134,17 +133,6 @@ impl Session {
             *self.ui.host_names() = HostNames::of(&inventory);
         }
         Ok(inventory)
-    }
-
-    /// Returns a host's details as of the last load of the inventory, or as they were noted since.
-    pub(crate) fn host_details(&self, address: &HostAddress) -> HostDetails {
-        self.fleet.details_of(address)
-    }
-
-    /// Uses these details from now on. They are kept if the command saves an inventory that has the host.
-    pub(crate) fn note_host(&self, address: &HostAddress, details: HostDetails) {
-        self.store.note_host(address, details.clone());
-        self.fleet.know_host(address, details);
     }
 
     /// Locks the inventory for a change. Other operators can see who holds the lock.

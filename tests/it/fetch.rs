@@ -72,16 +72,19 @@ fn a_colleague_gets_the_same_hosts(lab: &Lab) {
     });
     assert_eq!(colleague("show cluster --spec").ok().stdout, lab.dkc("show cluster --spec").ok().stdout);
     colleague("show host h2").ok().says(ROOT);
-    lab.sh("admin", "diff /root/inventory/host-details.yaml /tmp/colleague/host-details.yaml").ok();
+    let details = |dir: &str| {
+        lab.sh("admin", &format!("grep -E ' (ssh_.*|machine_id):' {dir}/inventory.yaml")).ok().stdout
+    };
+    assert_eq!(details("/tmp/colleague"), details("/root/inventory"));
     lab.sh("admin", "cp -r /root/inventory/authority /tmp/colleague/").ok();
     colleague("deploy --dry-run --exit-code").ok();
 }
 
 fn an_old_inventory_is_completed_by_its_next_change(lab: &Lab) {
-    let files = "/root/inventory/inventory.yaml /root/inventory/host-details.yaml";
+    let files = "/root/inventory/inventory.yaml";
     let read = || lab.sh("admin", &format!("grep -hv ^generation: {files}")).ok().stdout;
     let complete = read();
-    lab.sh("admin", &format!("sed -i '/ data_dir:/d; / machine:/d' {files}")).ok();
+    lab.sh("admin", &format!("sed -i '/ data_dir:/d; / machine_id:/d' {files}")).ok();
     let old = read();
     lab.sh("h1", "install -d -o cloud-user /var/lib/dkc").ok();
     for line in [
@@ -109,7 +112,7 @@ fn a_server_below_a_mount_is_not_lost(lab: &Lab) {
         output.never_says("lost").never_says("destroy").never_says("another machine");
     }
     lab.dkc("destroy cluster -n c0 --with-slaves --dry-run").exits(4).says("unmount it");
-    lab.sh("admin", "sed -i 's/machine: .*/machine: abcd/' /root/inventory/host-details.yaml").ok();
+    lab.sh("admin", "sed -i 's/machine_id: .*/machine_id: abcd/' /root/inventory/inventory.yaml").ok();
     lab.dkc("status").says("10.77.0.11 is another machine").never_says("10.77.0.12 is another machine");
 
     lab.sh("h1", &format!("kill -KILL {pids}")).ok();

@@ -88,6 +88,7 @@ fn a_node_whose_files_in_run_were_deleted_can_be_restarted() {
 fn the_newest_hold_is_kept_outside_the_file_that_its_release_reads() {
     let loopback = Loopback::registered(1);
     let file = loopback.stage.inventory().join("inventory.yaml");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("version: 2", "version: 1")).unwrap();
     let is_held = || loopback.ok("show config -c c0 hold_formats -o json").contains(r#""value": "0.4.0""#);
     loopback.ok("modify config -c c0 hold_formats=0.4.0");
     loopback.ok("modify config -c c0 log_level=debug");

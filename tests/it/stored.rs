@@ -77,6 +77,11 @@ fn opens_whole(commit: &str, host: &str) {
         Vec::from_iter(answers.lines().map(|line| serde_json::from_str::<Answer>(line).expect("JSON")));
     assert!(!answers.is_empty());
     check_answers(host, &answers);
+    let load = || dkc::store::Store::at(inventory.to_owned()).load().expect("the inventory");
+    let before = load();
+    loopback.dkc("upgrade c0 --finish --yes").ok().says("converted the inventory file to version 2");
+    assert!(load().slaves.values().map(|it| &it.pairs).eq(before.slaves.values().map(|it| &it.pairs)));
+    check_answers(host, &answers);
 
     // The first release has neither backups nor Redis pairs.
     if inventory.join("backups").exists() {

@@ -97,7 +97,14 @@ pub fn register_cluster(
     if let Some(present) = inventory.clusters.get(&request.name) {
         check_same(present, &addresses, request)?;
         lines.push(format!("cluster {}: already registered", request.name));
-        return Ok(EditOutcome::from(inventory, inventory.clone(), lines));
+        let mut after = inventory.clone();
+        if !present.founded && request.tablets == Some(default_tablets(addresses.len())) {
+            after
+                .clusters
+                .entry(request.name.clone())
+                .and_modify(|cluster| cluster.has_chosen_tablets = true);
+        }
+        return Ok(EditOutcome::from(inventory, after, lines));
     }
     check_size(addresses.len())?;
     check_addresses_free(inventory, &addresses, None)?;
@@ -111,6 +118,7 @@ pub fn register_cluster(
             id: ClusterId(fresh()),
             replicas,
             tablets,
+            has_chosen_tablets: request.tablets == Some(default_tablets(addresses.len())),
             servers: initial_members(&addresses, fresh),
             removed: Vec::new(),
             next_node_id: NodeId(addresses.len() as u64 + 1),
@@ -306,7 +314,10 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
         return Err(EditError::Fixed { what: "the number of tablets", cluster: request.name.clone(), why });
     }
     cluster.replicas = request.replicas.unwrap_or(cluster.replicas);
-    cluster.tablets = request.tablets.unwrap_or(cluster.tablets);
+    if let Some(tablets) = request.tablets.filter(|_| !cluster.founded) {
+        cluster.tablets = tablets;
+        cluster.has_chosen_tablets = tablets == default_tablets(cluster.servers.len());
+    }
     check_replicas_and_tablets(cluster.replicas, cluster.tablets)?;
     request.config.apply_optional(&mut cluster.config);
     // Until the first start, the operator's choices replace the limits of a new cluster.

@@ -201,6 +201,7 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
         id: parameters.config.cluster_id,
         replicas: shape.map_or(super::cluster::DEFAULT_REPLICAS, |role| role.replicas),
         tablets: shape.map_or_else(|| super::cluster::default_tablets(present.len()), |role| role.tablets),
+        has_chosen_tablets: false,
         next_node_id: NodeId(next.unwrap_or(0) + 1),
         servers: sorted_by_number(present),
         removed: sorted_by_number(all_removed.into_values().collect()),
@@ -429,14 +430,7 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
         after.hosts.entry(address.clone()).or_insert_with(|| login.clone());
     }
     let Some(login) = request.hosts.values().next() else { return };
-    let login = Host {
-        host_key: Vec::new(),
-        zone: None,
-        data_dir: None,
-        local: false,
-        ssh_alias: None,
-        ..login.clone()
-    };
+    let login = Host { data_dir: None, group: login.group.clone(), ..login.for_another_host() };
     // Seed lists keep removed servers with their zones. Without the zone, every server's file would change.
     let removed: BTreeSet<NodeUuid> =
         after.clusters.values().flat_map(|item| &item.removed).map(|item| item.node_uuid).gather();

@@ -102,7 +102,7 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
         data_dir: request.data_dir.clone(),
         zone: request.zone.clone(),
         local: request.local,
-        ssh_alias: None,
+        ..Host::with_defaults()
     };
     check_host(&host)?;
     Ok(host)
@@ -137,14 +137,25 @@ pub fn is_default_data_dir(dir: &str) -> bool {
     dir == "/var/lib/dkc" || dir.ends_with(DATA_DIR_IN_HOME)
 }
 
-/// Fills in the data directories that the inventory lacks. The generation stays the same.
-pub fn with_data_dirs(mut inventory: Inventory, found: &BTreeMap<HostAddress, String>) -> Inventory {
-    for (address, dir) in found.iter().filter(|(_, dir)| check_data_dir(dir).is_ok()) {
-        if let Some(host) = inventory.hosts.get_mut(address) {
-            host.data_dir.get_or_insert_with(|| dir.clone());
+/// Facts about hosts that a completed plan has confirmed, and that its inventory lacked.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ConfirmedHosts {
+    /// The directories in which the nodes are.
+    pub data_dirs: BTreeMap<HostAddress, String>,
+    /// The hosts' machine ids.
+    pub machine_ids: BTreeMap<HostAddress, String>,
+}
+
+impl ConfirmedHosts {
+    /// Adds the facts to an inventory. A host keeps its data directory, and the generation stays the same.
+    pub fn added_to(&self, mut inventory: Inventory) -> Inventory {
+        for (address, host) in &mut inventory.hosts {
+            let found = self.data_dirs.get(address).filter(|dir| check_data_dir(dir).is_ok());
+            host.data_dir = host.data_dir.take().or(found.cloned());
+            host.machine_id = self.machine_ids.get(address).cloned().or(host.machine_id.take());
         }
+        inventory
     }
-    inventory
 }
 
 /// Checks that a repeated registration matches the existing host. Only the fields in the request are

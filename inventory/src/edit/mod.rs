@@ -29,11 +29,11 @@ mod value_limits;
 
 pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
-pub(crate) use app::check_own_keys;
 pub use app::{
     App, AppPassword, RegisterApp, copy_quotas, modify_app, parse_app_quota, register_app_pairs,
     register_app_slaves, set_app_quota, unregister_app,
 };
+pub(crate) use app::{check_own_keys, main_pairs};
 pub use backup_node::{backup_hosts, forget_backup_node, set_backup_node};
 pub use cluster::{
     ModifyCluster, RegisterCluster, TABLETS_MAX, UnregisterCluster, modify_cluster, new_host_line,
@@ -44,11 +44,11 @@ pub use config::{ModifyConfig, RegisterConfig, modify_config, register_config, u
 pub(crate) use dkc_base::text::count as counted;
 pub use error::EditError;
 pub use fetch::{Fetch, fetch};
+pub use host::{ConfirmedHosts, is_default_data_dir, is_valid_host};
 pub use host::{
     ModifyHost, RegisterHosts, modify_host, register_hosts, set_jump_pins, set_pins, unregister_hosts,
 };
 pub(crate) use host::{apply as apply_to_host, check_host, kept_settings};
-pub use host::{is_default_data_dir, is_valid_host, with_data_dirs};
 pub use launch::{LaunchCluster, launch_cluster, spare_hosts};
 pub use move_pairs::{MovedPairs, hand_over_pairs, move_pairs};
 pub use pair::{

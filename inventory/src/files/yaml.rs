@@ -3,6 +3,8 @@
 //! Unknown fields, dangling references and invalid values are refused with file, line and column. They are
 //! never repaired silently. Retired parameters are the exception: the parser drops them.
 
+mod apps;
+mod file;
 mod lenient;
 mod tree;
 
@@ -10,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
 use dkc_cluster::config::{Parameters, RetiredParameter};
+pub(crate) use file::File;
+pub use file::FileVersion;
 pub(crate) use lenient::parse_bool;
 use serde::de::DeserializeOwned;
 use tree::Node;
@@ -19,7 +23,7 @@ use crate::edit::{
     EditError, {self},
 };
 use crate::files::{comments, yaml_limits};
-use crate::wanted::model::{Cluster, INVENTORY_VERSION, Inventory};
+use crate::wanted::model::{Cluster, Inventory};
 use crate::wording::document::Document;
 use crate::wording::error_ids;
 use crate::wording::problem::{Problem, ProblemKind};
@@ -54,15 +58,17 @@ impl YamlError {
 /// The first line of every file.
 const HEAD: &str = "# dkc inventory. dkc rewrites this file; edit it by hand only while no dkc runs.\n";
 
-/// Returns the text of the inventory file. The same inventory always gives the same bytes.
+/// Returns the text of a new inventory file. The same inventory always gives the same bytes.
 pub fn to_text(inventory: &Inventory) -> String {
-    let value = serde_yaml::to_value(inventory).expect("an inventory is plain data");
-    format!("{HEAD}{}", Document::from(value).file_text())
+    to_text_after(inventory, FileVersion::Two, "")
 }
 
-/// Like [`to_text`], but preserves the hand-written comments in `before`, the previous text of the file.
-pub fn to_text_after(inventory: &Inventory, before: &str) -> String {
-    let text = to_text(inventory);
+/// Returns the text of the file in this version. It keeps the hand-written comments of `before`, the previous
+/// text of the file.
+pub fn to_text_after(inventory: &Inventory, version: FileVersion, before: &str) -> String {
+    let value =
+        serde_yaml::to_value(File::new(inventory.clone(), version)).expect("an inventory is plain data");
+    let text = format!("{HEAD}{}", Document::from(value).file_text());
     let has_comments = before.lines().any(|line| line.contains('#') && line.trim() != HEAD.trim());
     let kept = has_comments.then(|| comments::copy_comments(before, &text, HEAD));
     // Drop the comments if inserting them would change the meaning of the file.
@@ -71,17 +77,23 @@ pub fn to_text_after(inventory: &Inventory, before: &str) -> String {
 
 /// Parses and validates a whole file. `file_name` is used only in error messages.
 pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
+    parse_with_version(text, file_name).map(|(inventory, _)| inventory)
+}
+
+/// Parses a file as [`parse`] does, and also returns its version.
+pub fn parse_with_version(text: &str, file_name: &str) -> Result<(Inventory, FileVersion), YamlError> {
     let at = Source::new(text, file_name);
     let value = at.value()?;
-    check_version(&at, &value)?;
+    let version = check_version(&at, &value)?;
     // Generators often write the version as "1" or 1.0.
     let is_respelled = value.get("version").is_some_and(|version| !version.is_u64());
     // The library's own conversion is faster, and suffices for the files that dkc writes.
-    let mut inventory: Inventory = if is_respelled || text.contains(tree::MERGE) {
+    let file: File = if is_respelled || text.contains(tree::MERGE) {
         at.tree(value)?.deserialize()?
     } else {
         serde_yaml::from_str(at.text).map_err(|error| at.yaml_error(&error))?
     };
+    let (mut inventory, apps) = file.into_parts();
     // Retired parameters have no effect. Drop them, so that upgrading dkc does not make the inventory
     // unreadable.
     let of_clusters = inventory.clusters.values_mut().map(|cluster| &mut cluster.parameters);
@@ -89,10 +101,14 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
         set.retain(|name, _| RetiredParameter::named(name).is_none());
         Parameters::normalize(set);
     }
-    match find_fault(&inventory) {
-        Some(fault) => Err(at.error(at.find(&fault.search_terms), fault.message)),
-        None => Ok(inventory),
+    let locate = |fault: Fault| at.error(at.find(&fault.search_terms), fault.message);
+    let check = |inventory: &Inventory| find_fault(inventory).map_or(Ok(()), |fault| Err(locate(fault)));
+    check(&inventory)?;
+    if !apps.apps.is_empty() {
+        apps.add_to(&mut inventory).map_err(locate)?;
+        check(&inventory)?;
     }
+    Ok((inventory, version))
 }
 
 /// Returns the reason why [`parse`] would refuse this inventory, or `None` if it is valid.
@@ -102,22 +118,22 @@ pub fn fault_of(inventory: &Inventory) -> Option<String> {
 
 /// Checks the format version. This comes first, because a newer format's fields would otherwise be reported
 /// as mistakes.
-fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError> {
+fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<FileVersion, YamlError> {
     let number =
         |version: &serde_yaml::Value| version.as_f64().or_else(|| version.as_str()?.trim().parse().ok());
     match value.get("version").map(number) {
-        Some(Some(version)) if version == f64::from(INVENTORY_VERSION) => Ok(()),
+        Some(Some(1.0)) => Ok(FileVersion::One),
+        Some(Some(2.0)) => Ok(FileVersion::Two),
         Some(Some(version)) => {
-            let message = format!("unknown format version {version}; this dkc supports {INVENTORY_VERSION}");
+            let message = format!("unknown format version {version}; this dkc supports 1 and 2");
             Err(at.error(at.find(&["version:"]), message))
         }
         found => Err(match at.non_ascii_space() {
             Some(error) => error,
-            None if found.is_some() => at.error(
-                at.find(&["version:"]),
-                format!("the version is not a number; write 'version: {INVENTORY_VERSION}'"),
-            ),
-            None => at.error((1, 1), format!("'version: {INVENTORY_VERSION}' is missing")),
+            None if found.is_some() => {
+                at.error(at.find(&["version:"]), "the version is not a number; write 'version: 2'".into())
+            }
+            None => at.error((1, 1), "'version: 2' is missing".into()),
         }),
     }
 }
@@ -398,7 +414,7 @@ mod tests {
         for version in ["\"1\"", "'1'", "1.0"] {
             assert_eq!(read(version).unwrap(), read("1").unwrap(), "{version}");
         }
-        for (version, cause) in [("\"2\"", "version 2;"), ("1.5", "version 1.5;"), ("null", "not a number")] {
+        for (version, cause) in [("\"3\"", "version 3;"), ("1.5", "version 1.5;"), ("null", "not a number")] {
             assert!(read(version).unwrap_err().message.contains(cause), "{version}");
         }
     }

@@ -41,6 +41,7 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
         id: config.cluster_id,
         replicas: 1,
         tablets: 1,
+        has_chosen_tablets: false,
         servers: config.servers.iter().map(server).collect(),
         removed: Vec::new(),
         next_node_id: NodeId(0),

@@ -159,7 +159,7 @@ pub use text::Detail;
 pub use tidy::{fence_removed, remove_leftovers};
 pub use tls::{NamedSlave, RevokeRequest, RotateRequest, prepare_authority, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
-pub use trial::{Holding, ignores_default_user, upgrade};
+pub use trial::{Holding, installs_previous_release, upgrade};
 pub use upgrade::{UpgradeRequest, UpgradeTarget};
 pub use upgrade_order::upgrade_order_warning;
 

@@ -17,6 +17,7 @@ use crate::deployment::divergence::{
 };
 use crate::deployment::render;
 use crate::facts::observed::ObservedState;
+use crate::files::yaml::{File, FileVersion};
 use crate::wanted::generation::Generation;
 use crate::wanted::model::{Inventory, NodeName};
 use crate::wording::error_ids;
@@ -29,19 +30,25 @@ use crate::wording::remedy::Remedy;
 pub struct InventoryDigest(String);
 
 impl InventoryDigest {
-    /// Computes the digest of everything except the generation and the host keys.
+    /// Computes the digest of what a plan depends on. Journals store it, so it is taken from the fields of
+    /// the file's version 1.
     pub fn of(inventory: &Inventory) -> InventoryDigest {
-        let mut plain = inventory.clone();
-        plain.generation = Generation::NONE;
-        plain.jump_hosts.clear();
-        plain.hosts.values_mut().for_each(|host| host.host_key.clear());
-        InventoryDigest(render::digest(&serde_json::to_string(&plain).expect("an inventory is plain data")))
+        let file = File::new(without_facts(inventory).without_side_fields(), FileVersion::One);
+        InventoryDigest(render::digest(&serde_json::to_string(&file).expect("an inventory is plain data")))
     }
+}
+
+/// Returns the inventory without its generation, and without what dkc learns from the hosts.
+fn without_facts(inventory: &Inventory) -> Inventory {
+    let mut plain = Inventory { generation: Generation::NONE, ..inventory.clone() };
+    plain.jump_hosts.clear();
+    plain.hosts.values_mut().for_each(|host| (host.host_key, host.machine_id) = (Vec::new(), None));
+    plain
 }
 
 /// Refuses if the inventory has changed since it was read. Saving it would overwrite that change.
 pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), PlanRefusals> {
-    if InventoryDigest::of(read) == InventoryDigest::of(now) {
+    if without_facts(read) == without_facts(now) {
         Ok(())
     } else {
         Err(stale_inventory_refusal(read.generation, now.generation))

@@ -209,9 +209,8 @@ pub(super) fn installed_versions<'a>(
     linked.or(view.running_program().map(|program| &program.versions))
 }
 
-/// Returns whether the request installs a program whose slaves admit the Redis user `default` while it is
-/// off.
-pub fn ignores_default_user(
+/// Returns whether the request installs a program of the previous release.
+pub fn installs_previous_release(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,
@@ -220,7 +219,7 @@ pub fn ignores_default_user(
         Some(versions) => Some(versions.vocabulary),
         None => previous_vocabulary(inventory, observed, request),
     };
-    !request.without_slaves && target.is_some_and(|vocabulary| vocabulary <= Vocabulary::PREVIOUS)
+    target.is_some_and(|vocabulary| vocabulary <= Vocabulary::PREVIOUS)
 }
 
 /// Returns the oldest vocabulary of the programs to which a rollback returns the nodes.

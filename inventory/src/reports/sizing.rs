@@ -33,11 +33,6 @@ pub fn is_new(inventory: &Inventory, observed: &ObservedState, name: &ClusterNam
         })
 }
 
-/// Returns whether the cluster has the tablets that it gets without `--tablets`.
-pub fn has_default_tablets(cluster: &Cluster) -> bool {
-    cluster.tablets == default_tablets(cluster.servers.len())
-}
-
 fn parameters(inventory: &Inventory, name: &ClusterName) -> Parameters {
     inventory.clusters.get(name).and_then(|it| inventory.parameters_of(it).ok()).unwrap_or_default()
 }
@@ -82,19 +77,14 @@ fn refit(inventory: &Inventory, name: &ClusterName, sizes: &HostSizes) -> Option
 }
 
 /// Gives a new cluster the sizes that suit its hosts. The edit's lines show them.
-pub fn fit_cluster(
-    inventory: &Inventory,
-    name: &ClusterName,
-    sizes: &HostSizes,
-    keeps_tablets: bool,
-) -> EditOutcome {
+pub fn fit_cluster(inventory: &Inventory, name: &ClusterName, sizes: &HostSizes) -> EditOutcome {
     let mut after = inventory.clone();
     let Some((mut cluster, fit)) = refit(inventory, name, sizes) else {
         let line =
             format!("{name} is not fitted to its hosts, because not all of them have reported their size");
         return EditOutcome::from(inventory, after, vec![line]);
     };
-    if !keeps_tablets && has_default_tablets(&cluster) {
+    if !cluster.has_chosen_tablets && cluster.tablets == default_tablets(cluster.servers.len()) {
         cluster.tablets = fit.tablets as u16;
     }
     let (threads, tablets) =

@@ -17,8 +17,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::wanted::generation::Generation;
 
-/// The version of the inventory file format.
-pub(crate) const INVENTORY_VERSION: u32 = 1;
 /// The maximum number of seed servers in the configuration of a slave or of a joining server. One reachable
 /// seed is enough. Listing every server in every file would make the total size quadratic in the cluster
 /// size.
@@ -32,28 +30,20 @@ pub const DEFAULT_SSH_PORT: u16 = 22;
 /// The host name used for a slave that has no host. Such a slave runs on the shell's machine, without SSH.
 pub const THIS_MACHINE: &str = "localhost";
 
-/// The content of the inventory file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+/// A loaded inventory. Loading has turned each application's record into pairs of its slaves.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inventory {
-    /// The file format version. Any value other than [`INVENTORY_VERSION`] is refused.
-    pub version: u32,
     /// The version number of the content. Every change increments it.
     pub generation: Generation,
     /// The registered hosts, by SSH address.
-    #[serde(default)]
     pub hosts: BTreeMap<HostAddress, Host>,
     /// The configuration groups, by name. A parameter that a group does not set has its default value.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub configs: BTreeMap<ConfigName, Overrides>,
     /// The registered clusters, by name.
-    #[serde(default)]
     pub clusters: BTreeMap<ClusterName, Cluster>,
     /// The registered slaves, by id. Ids are unique across all clusters.
-    #[serde(default)]
     pub slaves: BTreeMap<SlaveId, Slave>,
     /// The pinned host keys (`SHA256:…`) of jump hosts that are not in `hosts`, keyed by [`ssh_name`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jump_hosts: BTreeMap<String, Vec<String>>,
 }
 
@@ -100,6 +90,18 @@ pub struct Host {
     /// host. Commands accept it in place of the address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssh_alias: Option<HostAddress>,
+    /// Where SSH connects, if the host's peers use another address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssh_address: Option<HostAddress>,
+    /// The interface of the shell's machine that leads to a link-local `ssh_address`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssh_interface: Option<String>,
+    /// The path of a private key on the shell's machine, as for `ssh -i`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssh_key: Option<String>,
+    /// The content of the host's `/etc/machine-id` when a plan last found its nodes there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine_id: Option<String>,
 }
 fn default_ssh_port() -> u16 {
     DEFAULT_SSH_PORT
@@ -116,6 +118,10 @@ pub struct Cluster {
     /// The initial number of tablets (Raft groups). This field cannot change after bootstrap, but splits add
     /// tablets to the ring.
     pub tablets: u16,
+    /// Whether the operator has asked for exactly the default number of tablets. The first deploy then does
+    /// not fit that number to the hosts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_chosen_tablets: bool,
     /// The current members, in order of registration.
     pub servers: Vec<Server>,
     /// Removed members. Their numbers and directories are never reused.
@@ -245,7 +251,22 @@ impl Host {
             zone: None,
             local: false,
             ssh_alias: None,
+            ssh_address: None,
+            ssh_interface: None,
+            ssh_key: None,
+            machine_id: None,
         }
+    }
+
+    /// Returns the settings that are worth trying on another host of the same operator.
+    pub fn for_another_host(&self) -> Host {
+        let Host { user, port, accept_new, sudo_password, data_dir, ssh_key, .. } = self.clone();
+        Host { user, port, accept_new, sudo_password, data_dir, ssh_key, ..Host::with_defaults() }
+    }
+
+    /// Returns a link-local SSH address with its interface, such as `fe80::1%eth0`.
+    pub fn scoped_ssh_address(&self) -> Option<String> {
+        Some(format!("{}%{}", self.ssh_address.as_ref()?, self.ssh_interface.as_ref()?))
     }
 }
 
@@ -259,7 +280,6 @@ impl Inventory {
     /// Returns an empty inventory at generation [`Generation::NONE`].
     pub fn empty() -> Inventory {
         Inventory {
-            version: INVENTORY_VERSION,
             generation: Generation::NONE,
             hosts: BTreeMap::new(),
             configs: BTreeMap::new(),

@@ -1,5 +1,6 @@
 //! Tests the inventory file: valid input, every error with its position, the shipped examples and the schema.
 
+use dkc_cluster::config::PasswordHash;
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::yaml;
@@ -9,6 +10,7 @@ use crate::lab::{self, three_servers};
 
 const THREE_SERVERS: &str = include_str!("../../example/three-servers.yaml");
 const PLAYGROUND: &str = include_str!("../../example/playground.yaml");
+const APPLICATIONS: &str = include_str!("../../example/applications.yaml");
 const SCHEMA: &str = include_str!("../../schema.json");
 
 /// Checks the error that parsing this text produces.
@@ -37,20 +39,81 @@ fn the_example_inventories_parse_and_are_written_back_unchanged() {
 }
 
 #[test]
+fn the_pairs_and_the_quota_of_an_application_follow_from_its_record() {
+    let inventory = yaml::parse(APPLICATIONS, "f").unwrap();
+    assert_eq!(
+        yaml::to_text(&inventory).split_once('\n').unwrap().1,
+        APPLICATIONS.split_once('\n').unwrap().1
+    );
+    let pairs = inventory.slaves.iter().flat_map(|(id, slave)| {
+        let inventory = &inventory;
+        slave.pairs.iter().map(move |pair| {
+            let has_password = pair.password_sha256 == Some(PasswordHash::of(b"secret"));
+            format!(
+                "{id} {} {} {has_password} {}",
+                pair.listen,
+                pair.namespace,
+                inventory.allows_no_tls(*id, pair)
+            )
+        })
+    });
+    assert_eq!(
+        Vec::from_iter(pairs),
+        [
+            "0 127.0.0.1:11211 {shop} false false",
+            "0 127.0.0.1:6380 {shop} true true",
+            "1 127.0.0.1:6380 {shop} true true",
+            "1 127.0.0.1:11212 wiki false false",
+        ]
+    );
+    let old = yaml::to_text_after(&inventory, yaml::FileVersion::One, "");
+    assert!(old.contains("wiki:4GiB:lru,{shop}:2GiB:refuse:all") && !old.contains("apps:"), "{old}");
+    assert_eq!(yaml::parse_with_version(&old, "f").unwrap(), (inventory, yaml::FileVersion::One));
+}
+
+#[test]
+fn a_wrong_record_of_an_application_is_refused_with_its_cause() {
+    for (from, to, cause) in [
+        ("          - 0\n", "          - 7\n", "application shop: c0 has no slave 7"),
+        ("name: wiki\n    cluster: c0", "name: wiki\n    cluster: c9", "application wiki: c9 has no slave 1"),
+        ("name: shop", "name: '{shop}'", "without braces"),
+        (
+            "name: wiki\n    cluster: c0\n    layout: spread",
+            "name: shop\n    cluster: c0\n    layout: one-slot",
+            "twice",
+        ),
+        ("4GiB:lru", "4GiB:lfu", "not lfu"),
+        ("listen: 127.0.0.1:11212", "listen: 127.0.0.1:6380", "127.0.0.1:6380"),
+        ("listen: 127.0.0.1:11212", "listen: 127.0.0.1:11212\n        colour: red", "unknown field `colour`"),
+        ("listen: 127.0.0.1:11212", "listen: 127.0.0.1:11212\n        namespace: a", "their own namespace"),
+        (
+            "    next_node_id: 4\n",
+            "    next_node_id: 4\n    parameters: {quotas: 'wiki:1GiB:lru'}\n",
+            "another quota",
+        ),
+    ] {
+        assert!(APPLICATIONS.contains(from), "{from}");
+        let error = yaml::parse(&APPLICATIONS.replacen(from, to, 1), "f").unwrap_err();
+        assert!(error.message.contains(cause), "{error}");
+    }
+}
+
+#[test]
 fn syntax_errors_are_reported_with_line_and_column() {
     check("", "inv.yaml:1:1: the file is empty");
-    check("hosts: {}\n", "inv.yaml:1:1: 'version: 1' is missing");
-    check("version: 2\nring: new\n", "inv.yaml:1:1: unknown format version 2; this dkc supports 1");
+    check("hosts: {}\n", "inv.yaml:1:1: 'version: 2' is missing");
+    check("version: 3\nring: new\n", "inv.yaml:1:1: unknown format version 3; this dkc supports 1 and 2");
     check(
         "version: 1\ngeneration: 3\ncolour: red\n",
         "inv.yaml:3:1: unknown field `colour`, expected one of `version`, `generation`, `hosts`, `configs`, `clusters`, \
-         `slaves`, `jump_hosts`",
+         `slaves`, `apps`, `pair_order`, `jump_hosts`",
     );
     check_changed(
         "    user: dkc\n",
         "    user: dkc\n    colour: red\n",
         "inv.yaml:9:5: hosts.10.77.0.11: unknown field `colour`, expected one of `user`, `port`, `group`, `host_key`, \
-         `accept_new`, `sudo_password`, `data_dir`, `zone`, `local`, `ssh_alias`",
+         `accept_new`, `sudo_password`, `data_dir`, `zone`, `local`, `ssh_alias`, `ssh_address`, \
+         `ssh_interface`, `ssh_key`, `machine_id`",
     );
     check_changed(
         "  10.77.0.12:\n",
@@ -198,9 +261,10 @@ fn check_object(schema: &Value, name: &str, object: &Value) {
 #[test]
 fn the_examples_fit_the_schema() {
     let schema: Value = serde_json::from_str(SCHEMA).unwrap();
-    for text in [THREE_SERVERS, PLAYGROUND] {
+    for text in [THREE_SERVERS, PLAYGROUND, APPLICATIONS] {
         let file: Value = serde_yaml::from_str::<Value>(text).unwrap();
         check_object(&schema, "inventory", &file);
+        file["apps"].as_array().into_iter().flatten().for_each(|app| check_object(&schema, "app", app));
         for host in file["hosts"].as_object().unwrap().values() {
             check_object(&schema, "host", host);
         }

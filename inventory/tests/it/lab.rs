@@ -90,7 +90,7 @@ pub fn with_parameters(inventory: &Inventory, set: &[(&str, u64)]) -> Inventory 
 pub fn fitted(inventory: &Inventory, memory_gib: u64) -> Inventory {
     let size = dkc_cluster::config::sizing::HostSize { cores: 2, memory_bytes: memory_gib << 30 };
     let sizes = inventory.hosts.keys().map(|host| (host.clone(), size)).collect();
-    dkc_inventory::sizing::fit_cluster(inventory, &"c0".parse().unwrap(), &sizes, false).inventory
+    dkc_inventory::sizing::fit_cluster(inventory, &"c0".parse().unwrap(), &sizes).inventory
 }
 
 /// Returns a fresh host that has no files of dkc.

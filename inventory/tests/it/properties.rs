@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{MemberNo, SlaveId};
-use dkc_cluster::config::Protocol;
+use dkc_cluster::config::{Pair, PasswordHash, Protocol, Setting};
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::{self, DestroyRequest, DestroyTarget, StartRequest, StopRequest, Target};
@@ -196,6 +196,36 @@ proptest! {
         let inventory = after(&lines);
         let text = yaml::to_text(&inventory);
         prop_assert_eq!(yaml::parse(&text, "inventory.yaml"), Ok(inventory), "{}", text);
+    }
+
+    /// The order of pairs and the text of parameters count too, because they are in the nodes' files.
+    #[test]
+    fn the_records_of_applications_keep_every_pair_and_quota(
+        pairs in vec((0_u32..3, 6380_u16..6386, 0_usize..6, any::<bool>(), 0_u8..3), 0..14),
+        [own, of_group] in [0_usize..7, 0_usize..7],
+        plain in proptest::sample::select(&["", "none", "a", "a,b", "b, a", "a,gone"][..]),
+    ) {
+        let names = ["a", "{a}", "{a}-1", "b", "default", "123"];
+        let quotas = ["", "none", "a:1GiB:lru", "a:1GiB:lru,{a}:2GiB:ttl:all", "b:1024MiB:lru", "b:1GiB:lru,a:1GiB:lru", "a:1GiB:lru,x:1GiB:lru"];
+        let mut lines = vec![Line::Cluster { name: 0, servers: vec![(0, 8020), (1, 8020), (4, 8020)], replicas: None }];
+        lines.extend([0, 1, 4].map(|host| Line::Slave { cluster: 0, host: Some(host) }));
+        let mut inventory = after(&lines);
+        for (id, port, name, is_redis, password) in pairs {
+            let protocol = if is_redis { Protocol::Redis } else { Protocol::Memcache };
+            let mut pair = Pair::new(format!("127.0.0.1:{port}"), protocol, names[name].parse().unwrap());
+            pair.password_sha256 = (password > 0).then(|| PasswordHash::of(&[password]));
+            let all = &mut inventory.slaves.get_mut(&SlaveId(id)).unwrap().pairs;
+            all.retain(|other| other.listen != pair.listen);
+            all.push(pair);
+        }
+        let set = |name: &str, text: &str| (!text.is_empty()).then(|| (name.to_owned(), Setting::Text(text.into())));
+        inventory.configs.insert("group".parse().unwrap(), set("quotas", quotas[of_group]).into_iter().collect());
+        let cluster = inventory.clusters.values_mut().next().unwrap();
+        cluster.config = "group".parse().ok();
+        cluster.parameters.extend(set("quotas", quotas[own]).into_iter().chain(set("apps_without_tls", plain)));
+        let old = yaml::parse(&yaml::to_text_after(&inventory, yaml::FileVersion::One, ""), "f").unwrap();
+        let text = yaml::to_text(&old);
+        prop_assert_eq!(yaml::parse(&text, "f"), Ok(old), "{}", text);
     }
 
     #[test]

@@ -87,7 +87,7 @@ pub(crate) async fn run(session: &mut Session, path: &Path, options: Options) ->
     let result = if edited.inventory.is_bootstrapped(&spec.cluster) {
         converge(session, &spec, &adopted, edited, matched.retired, options).await
     } else {
-        launch::carry_out(session, "apply", &spec.cluster, edited, None, spec.tablets.is_some()).await
+        launch::carry_out(session, "apply", &spec.cluster, edited, None).await
     };
     // Even a plan that failed may have saved the passwords, and they cannot be shown later.
     print_saved(session, passwords);

@@ -70,7 +70,6 @@ impl UnregisteredHosts {
             added.push((host, unknown));
         }
         self.fleet.know_jump_hosts(inventory.jump_pins());
-        self.fleet.know_hosts(session.store.host_details()?);
         hosts.log_in(session, &self.fleet).await;
         self.silent = hosts.take_silent();
         hosts.settle(session, &self.fleet).await?;

@@ -12,7 +12,6 @@ use crate::execution::discovery::{is_free_name, read_records};
 use crate::execution::operation;
 use crate::execution::operation::host_record::{FoundRoot, RecordedHost, find_roots};
 use crate::execution::session::Session;
-use crate::hosts::fleet::HostDetails;
 use crate::hosts::observe::{self, Scope};
 use crate::ui::word;
 
@@ -126,8 +125,7 @@ impl NamedHosts {
             }
             return;
         }
-        let details = session.host_details(typed).valid_for(&entry);
-        let ssh_address = details.ssh_address.clone().unwrap_or_else(|| typed.clone());
+        let ssh_address = entry.ssh_address.take().unwrap_or_else(|| typed.clone());
         let typed_name = entry.ssh_alias.take().unwrap_or_else(|| typed.clone());
         // A typed name selects the operator's settings in `~/.ssh/config`, so only an IP address gives way.
         let is_replaced = typed_name.ip().is_some();
@@ -139,8 +137,7 @@ impl NamedHosts {
         if typed != address {
             session.fleet.rename(typed, address).await;
         }
-        let name = ssh_address.as_ref().and(entry.ssh_alias.clone());
-        session.note_host(address, HostDetails { name, ssh_address, ..details });
+        entry.ssh_address = ssh_address;
         self.inventory.hosts.insert(address.clone(), entry);
         self.addresses.remove(typed);
         self.addresses.insert(address.clone());

@@ -43,9 +43,5 @@ pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError>
         set,
         unset,
     };
-    session.edit(|inventory| edit::modify_cluster(inventory, &request))?;
-    if request.tablets.is_some() && !session.settings.dry_run {
-        session.store.note_chosen_tablets(&request.name)?;
-    }
-    Ok(())
+    session.edit(|inventory| edit::modify_cluster(inventory, &request))
 }

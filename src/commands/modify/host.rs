@@ -70,7 +70,6 @@ pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError>
     if args.ssh_address.is_some() && args.hosts.len() > 1 {
         return Err(CommandError::usage("--ssh-address is for one host").next("modify each host separately"));
     }
-    let saved = session.store.host_details()?;
     let is_reset = |field| args.reset.contains(&field);
     let list = |values: Vec<String>| (!values.is_empty()).then_some(values);
     let request = ModifyHost {
@@ -91,27 +90,19 @@ pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError>
             let moved = edit::change_addresses(&modified.inventory, &request.hosts, &args.address)?;
             modified = modified.and(moved);
         }
-        let (mut named, mut has_new_login) = (EditOutcome::nothing(&modified.inventory), false);
-        for (index, old) in request.hosts.iter().enumerate() {
-            let address = args.address.get(index).unwrap_or(old);
+        let mut named = EditOutcome::nothing(&modified.inventory);
+        for address in if args.address.is_empty() { &request.hosts } else { &args.address } {
             let Some(host) = named.inventory.hosts.get_mut(address) else { continue };
-            let before = saved.get(old).cloned().unwrap_or_default().valid_for(host);
-            let mut details = before.clone();
-            details.identity_file = args.ssh_key.clone().or(details.identity_file);
+            host.ssh_key =
+                args.ssh_key.as_ref().map(|path| path.display().to_string()).or(host.ssh_key.take());
             if let Some(ssh_address) = &args.ssh_address {
                 // An earlier public address may lead to another host now, so it must not stay as the name.
                 host.ssh_alias.take_if(|name| name.ip().is_some());
-                details.ssh_address = Some(ssh_address.clone()).filter(|item| item != address);
-                details.interface = None;
-                host.ssh_alias = host.ssh_alias.take().or(details.ssh_address.clone());
-                details.name = details.ssh_address.as_ref().and(host.ssh_alias.clone());
+                host.ssh_address = Some(ssh_address.clone()).filter(|item| item != address);
+                host.ssh_interface = None;
+                host.ssh_alias = host.ssh_alias.take().or(host.ssh_address.clone());
             }
-            has_new_login |= details != before;
-            session.store.note_host(address, details);
         }
-        let mut modified = modified.and(named);
-        modified.is_changed |= has_new_login;
-        modified.inventory.generation = inventory.generation.next_if(modified.is_changed);
-        Ok(modified)
+        Ok(modified.and(named))
     })
 }

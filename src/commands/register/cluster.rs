@@ -37,9 +37,5 @@ pub(crate) fn run(session: &mut Session, mut args: Args) -> Result<(), CommandEr
         edit::register_cluster(inventory, &request, &mut Uuid::new_v4)
             .map(edit::with_initial_limits)
             .map(with_alias_users)
-    })?;
-    if request.tablets.is_some() && !session.settings.dry_run {
-        session.store.note_chosen_tablets(&request.name)?;
-    }
-    Ok(())
+    })
 }

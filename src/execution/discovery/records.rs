@@ -11,7 +11,6 @@ use dkc_inventory::observed::HostFacts;
 
 use crate::execution::operation::host_record::{HostRecord, RecordedHost};
 use crate::execution::session::Session;
-use crate::hosts::fleet::HostDetails;
 use crate::hosts::observe;
 
 /// Returns the records of the clusters that have nodes on a host. Earlier releases left none.
@@ -62,12 +61,7 @@ impl RecordedHosts {
 
     /// Returns the settings for a host that `known` lacks. If no host was recorded with the user of `login`,
     /// the operator has an account of their own, which then applies to every host.
-    pub(crate) fn settings(
-        &self,
-        known: &Inventory,
-        address: &HostAddress,
-        login: &Host,
-    ) -> Option<(Host, HostDetails)> {
+    pub(crate) fn settings(&self, known: &Inventory, address: &HostAddress, login: &Host) -> Option<Host> {
         let recorded = self.hosts.get(address)?;
         let mut entry = recorded.entry(login.clone());
         if !self.hosts.values().any(|host| host.user == login.user) {
@@ -76,13 +70,7 @@ impl RecordedHosts {
         entry.ssh_alias.take_if(|name| {
             !is_free_name(known, name) || (*name != *address && self.hosts.contains_key(name))
         });
-        let details = HostDetails {
-            name: recorded.ssh_address.as_ref().and(entry.ssh_alias.clone()),
-            ssh_address: recorded.ssh_address.clone(),
-            machine: recorded.machine.clone(),
-            ..HostDetails::default()
-        };
-        Some((entry, details))
+        Some(entry)
     }
 }
 
@@ -103,8 +91,8 @@ mod tests {
         let mut known = Inventory::empty();
         let settings = |known: &Inventory, user: &str| {
             let login = Host { user: user.into(), ..Host::with_defaults() };
-            let (entry, details) = recorded.settings(known, &"10.0.0.2".parse().unwrap(), &login).unwrap();
-            let target = details.valid_for(&entry).ssh_address.unwrap();
+            let entry = recorded.settings(known, &"10.0.0.2".parse().unwrap(), &login).unwrap();
+            let target = entry.ssh_address.as_ref().unwrap();
             (format!("{}@{target}:{}", entry.user, entry.port), entry.ssh_alias.is_some())
         };
         assert_eq!(settings(&known, "ann"), ("admin@192.0.2.2:2202".into(), true));

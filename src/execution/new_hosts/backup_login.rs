@@ -34,12 +34,11 @@ fn ssh_arguments(store: &Store, name: &str) -> Option<Vec<String>> {
     let name = with_login.map_or(name, |(address, _)| address.as_str());
     let Entity::Host(address) = Resolver::new(&inventory, None).host(name)? else { return None };
     let host = inventory.hosts.get(&address).filter(|host| !host.host_key.is_empty())?;
-    let details = store.host_details().ok()?.remove(&address).unwrap_or_default().valid_for(host);
     // The inventory admits only fingerprints as pins, so they need no quoting.
     let pins = host.host_key.join("|");
-    let target = details
-        .scoped_address()
-        .unwrap_or_else(|| details.ssh_address.as_ref().unwrap_or(&address).to_string());
+    let target = host
+        .scoped_ssh_address()
+        .unwrap_or_else(|| host.ssh_address.as_ref().unwrap_or(&address).to_string());
     let mut options = vec![
         format!("KnownHostsCommand=/bin/sh -c 'case $0 in {pins}) echo \"$1 $2 $3\";; esac' %f %H %t %K"),
         format!("HostName={}", target.replace('%', "%%")),
@@ -49,8 +48,7 @@ fn ssh_arguments(store: &Store, name: &str) -> Option<Vec<String>> {
     options.extend((host.port != DEFAULT_SSH_PORT).then(|| format!("Port={}", host.port)));
     options.extend(crate::hosts::fleet::options_of_every_connection(false));
     let mut arguments = Vec::from_iter(options.into_iter().flat_map(|option| ["-o".to_owned(), option]));
-    arguments
-        .extend(details.identity_file.iter().flat_map(|file| ["-i".to_owned(), file.display().to_string()]));
+    arguments.extend(host.ssh_key.iter().flat_map(|file| ["-i".to_owned(), file.clone()]));
     let name = as_configured(host.ssh_alias.as_ref().unwrap_or(&address).as_str());
     arguments.extend(["-l".to_owned(), host.user.clone(), name]);
     Some(arguments)

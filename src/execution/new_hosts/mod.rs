@@ -15,6 +15,7 @@ mod peers;
 mod survey;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 pub(crate) use backup_login::login_in_location;
 pub(crate) use backup_login::offer_logins_to_backups;
@@ -32,9 +33,9 @@ use peers::Peers;
 use crate::errors::{CommandError, codes, remedy};
 use crate::execution::operation;
 use crate::execution::session::Session;
+use crate::hosts::fleet::Fleet;
 use crate::hosts::fleet::names::SshAlias;
 pub(crate) use crate::hosts::fleet::ssh_word::split_user;
-use crate::hosts::fleet::{Fleet, HostDetails};
 use crate::hosts::observe::{self, WIDTH};
 use crate::words::target::{Entity, Resolver};
 
@@ -98,14 +99,16 @@ impl NewHosts {
             return Ok(self.registered(session, address, &wanted.settings));
         }
         let given = wanted.settings.clone();
-        let mut keys = self.members.iter().filter_map(|member| session.host_details(member).identity_file);
-        wanted.settings.ssh_key = wanted.settings.ssh_key.or_else(|| keys.find(|file| file.is_file()));
+        let keys =
+            self.members.iter().filter_map(|member| self.inventory.hosts.get(member)?.ssh_key.as_ref());
+        wanted.settings.ssh_key =
+            wanted.settings.ssh_key.or_else(|| keys.map(PathBuf::from).find(|file| file.is_file()));
         let mut new = Newcomer::new(wanted, config, is_server)?;
         let registered = self.inventory.hosts.iter().find(|(address, host)| {
-            let HostDetails { ssh_address, interface, .. } = session.host_details(address).valid_for(host);
             **address == new.address
-                || (ssh_address.as_ref().unwrap_or(address), host.port) == (&new.ssh_address, new.entry.port)
-                    && interface == new.wanted.settings.interface
+                || (host.ssh_address.as_ref().unwrap_or(address), host.port)
+                    == (&new.ssh_address, new.entry.port)
+                    && host.ssh_interface == new.wanted.settings.interface
         });
         if let Some((address, _)) = registered {
             return Ok(self.registered(session, address.clone(), &given));
@@ -130,12 +133,11 @@ impl NewHosts {
 
     fn registered(&mut self, session: &Session, address: HostAddress, given: &HostSettings) -> HostRef {
         if let Some(host) = self.inventory.hosts.get(&address).filter(|_| !given.may_have_nodes) {
-            let key = session.host_details(&address).identity_file.map(|file| file.display().to_string());
             for (option, wanted, present) in [
                 ("user", &given.user, &Some(host.user.clone())),
                 ("zone", &given.zone, &host.zone),
                 ("data-dir", &given.data_dir, &host.data_dir),
-                ("ssh-key", &given.ssh_key.as_ref().map(|file| file.display().to_string()), &key),
+                ("ssh-key", &given.ssh_key.as_ref().map(|file| file.display().to_string()), &host.ssh_key),
             ] {
                 if let Some(value) = wanted.as_ref().filter(|_| wanted != present) {
                     let command = format!("modify host {address} --{option} {}", crate::ui::word(value));
@@ -202,7 +204,6 @@ impl NewHosts {
 
     /// Finds a login for each new host. [`NewHosts::take_silent`] has the failures.
     pub(crate) async fn log_in(&mut self, session: &Session, fleet: &Fleet) {
-        self.hosts.iter().for_each(|new| fleet.know_host(&new.address, new.details()));
         let keys = self.hosts.iter().map(|new| async move {
             if fleet.adopt_key_from_ssh(&new.address, &new.entry).await == Some(false) {
                 session.ui.warn(&format!("{} presents another key than known_hosts has for it", new.name));
@@ -298,11 +299,9 @@ impl NewHosts {
                 new.name = new.wanted.name.clone();
             }
             new.move_to(address);
+            new.entry.machine_id = new.open().and_then(|(_, survey)| survey.machine.clone());
         }
-        for new in self.hosts.iter().filter(|new| !self.inventory.hosts.contains_key(&new.address)) {
-            fleet.know_host(&new.address, new.details());
-            session.store.note_host(&new.address, new.details());
-        }
+        session.store.sightings().has_new_hosts |= !self.hosts.is_empty();
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use super::destination::{Destination, HostSettings};
 use super::survey::Survey;
 use crate::errors::CommandError;
 use crate::hosts::fleet::names::SshAlias;
-use crate::hosts::fleet::{Fleet, Host, HostDetails, HostError};
+use crate::hosts::fleet::{Fleet, Host, HostError};
 
 /// A host that the inventory lacks.
 pub(crate) struct Newcomer {
@@ -62,8 +62,11 @@ impl Newcomer {
             zone: given.zone,
             ..RegisterHosts::default()
         };
-        let entry =
-            edit::register_hosts(&Inventory::empty(), &request)?.inventory.hosts[&ssh_address].clone();
+        let entry = model::Host {
+            ssh_interface: given.interface.clone(),
+            ssh_key: given.ssh_key.map(|path| path.display().to_string()),
+            ..edit::register_hosts(&Inventory::empty(), &request)?.inventory.hosts[&ssh_address].clone()
+        };
         let (name, address, contact) = (wanted.name.clone(), ssh_address.clone(), Contact::Untried);
         let mut new =
             Newcomer { wanted, name, ssh_address, address, entry, is_server, configured_user, contact };
@@ -85,18 +88,8 @@ impl Newcomer {
     pub(crate) fn move_to(&mut self, address: HostAddress) {
         let has_alias = self.name != address || self.ssh_address != address;
         self.entry.ssh_alias = has_alias.then(|| self.name.clone());
+        self.entry.ssh_address = (self.ssh_address != address).then(|| self.ssh_address.clone());
         self.address = address;
-    }
-
-    pub(crate) fn details(&self) -> HostDetails {
-        let ssh_address = Some(self.ssh_address.clone()).filter(|address| *address != self.address);
-        HostDetails {
-            name: ssh_address.as_ref().and(self.entry.ssh_alias.clone()),
-            ssh_address,
-            interface: self.wanted.settings.interface.clone(),
-            identity_file: self.wanted.settings.ssh_key.clone(),
-            machine: self.open().and_then(|(_, survey)| survey.machine.clone()),
-        }
     }
 
     /// Returns the names that the host's peers may know, with the preferred one first.
@@ -196,7 +189,7 @@ impl Newcomer {
         parts.extend(self.wanted.settings.ssh_key.iter().map(|file| format!("key {}", file.display())));
         parts.extend((self.name != self.address).then(|| format!("peers use {}", self.address)));
         parts.extend(self.entry.zone.iter().map(|zone| format!("zone {zone}")));
-        parts.extend(self.details().machine.map(|id| format!("machine {id:.8}")));
+        parts.extend(self.entry.machine_id.iter().map(|id| format!("machine {id:.8}")));
         parts.join(", ")
     }
 }

@@ -60,7 +60,7 @@ impl Peers<'_> {
         // A cluster that runs on its hosts' SSH addresses may have slaves outside the private network.
         if network == Network::Private
             && let Some((host, _)) = &member
-            && self.fleet.details_of(host.address()).ssh_address.is_none()
+            && self.inventory.hosts.get(host.address()).is_none_or(|member| member.ssh_address.is_none())
         {
             network = Network::Working;
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
-use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::{Danger, Plan};
@@ -298,11 +297,11 @@ async fn record_result(
         return Ok(());
     }
     let outdated = host_facts::confirm(session, plan, &after);
-    let data_dirs = session.store.sightings().data_dirs.clone();
+    let confirmed = session.store.sightings().confirmed.clone();
     if has_result {
-        record.end(&lock_inventory(session, held).await?, planned, &data_dirs)?;
+        record.end(&lock_inventory(session, held).await?, planned, &confirmed)?;
     }
-    let after = edit::with_data_dirs(after, &data_dirs);
+    let after = confirmed.added_to(after);
     for cluster in &outdated {
         host_facts::write_records(session, &after, cluster).await;
         Box::pin(RecordHosts::of(session, &after, cluster).publish(|_| {})).await;

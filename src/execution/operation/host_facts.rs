@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::ClusterName;
 use dkc_base::ordering::Gather;
-use dkc_inventory::edit;
+use dkc_inventory::edit::ConfirmedHosts;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, ObservedState};
 use dkc_inventory::planning::{HostAction, Plan, Step};
@@ -16,7 +16,6 @@ use dkc_platform::concurrent::join_limited;
 use super::host_record::{HostRecord, RecordedHost, SCRIPT_TIMEOUT, is_machine_id};
 use super::journal::JournalContent;
 use crate::execution::session::Session;
-use crate::hosts::fleet::HostDetails;
 use crate::hosts::observe::{self, WIDTH, playground};
 use crate::local::store::Sighting;
 use crate::ui::numbers;
@@ -34,8 +33,8 @@ pub(super) fn note(session: &Session, inventory: &Inventory, observed: &Observed
         }
         let seen = sighting(inventory, facts);
         let earlier = session.store.sightings().hosts.insert(address.clone(), seen.clone());
-        if let (None, Some(recorded), Some(now)) =
-            (earlier, session.host_details(address).machine, seen.machine)
+        let recorded = inventory.hosts.get(address).and_then(|host| host.machine_id.clone());
+        if let (None, Some(recorded), Some(now)) = (earlier, recorded, seen.machine)
             && recorded != now
             && !seen.has_nodes
             && facts.nodes.keys().any(|node| inventory.deployed_of(node).is_some())
@@ -82,16 +81,14 @@ pub(super) fn confirm(session: &Session, plan: &Plan, after: &Inventory) -> BTre
     for (address, host) in &seen {
         let Some(entry) = after.hosts.get(address) else { continue };
         if playground::data_dir(after, address).is_none() {
-            session.store.sightings().data_dirs.insert(address.clone(), host.root.clone());
+            session.store.sightings().confirmed.data_dirs.insert(address.clone(), host.root.clone());
             completed.insert(address.clone());
         }
-        let details = session.host_details(address);
-        if !entry.local && host.machine.is_some() && details.machine != host.machine {
-            session.note_host(address, HostDetails { machine: host.machine.clone(), ..details });
+        if let Some(id) = host.machine.clone().filter(|_| !entry.local && entry.machine_id != host.machine) {
+            session.store.sightings().confirmed.machine_ids.insert(address.clone(), id);
             completed.insert(address.clone());
         }
     }
-    session.store.sightings().is_unsaved |= !completed.is_empty();
     session.store.sightings().hosts.extend(seen);
     let changed = if changes_nodes(plan) { [plan.nodes(), plan.leaves.clone()].concat() } else { Vec::new() };
     let is_completed = |node: &&NodeName| after.host_of(node).is_some_and(|host| completed.contains(&host));
@@ -102,8 +99,7 @@ pub(super) fn confirm(session: &Session, plan: &Plan, after: &Inventory) -> BTre
 /// Replaces the record on each host of the cluster that has answered this command.
 pub(super) async fn write_records(session: &Session, inventory: &Inventory, cluster: &ClusterName) {
     let addresses = inventory.hosts_of(inventory.nodes_of(cluster));
-    let entry = |address| RecordedHost::of(inventory, address, session.host_details(address));
-    let hosts: Vec<RecordedHost> = addresses.iter().filter_map(entry).collect();
+    let hosts = Vec::from_iter(addresses.iter().filter_map(|address| RecordedHost::of(inventory, address)));
     let mut seen = session.store.sightings().hosts.clone();
     seen.retain(|address, host| !hosts.is_empty() && host.has_nodes && addresses.contains(address));
     let mut writes = Vec::new();
@@ -128,23 +124,26 @@ pub(super) async fn write_records(session: &Session, inventory: &Inventory, clus
 /// Saves the confirmed facts that no plan has saved with its result. This waits for the end of the command,
 /// because a new generation would make the command's next plan stale.
 pub(crate) fn complete_inventory(session: &Session, has_succeeded: bool) {
-    let sightings = std::mem::take(&mut *session.store.sightings());
+    let confirmed = std::mem::take(&mut *session.store.sightings()).confirmed;
     // The advice of a failed command may contain the present generation.
-    if !has_succeeded || !sightings.is_unsaved {
+    if !has_succeeded || confirmed == ConfirmedHosts::default() {
         return;
     }
     // After a failure here, the next plan finds the facts again.
     let Ok(locked) = session.lock() else { return };
     let Ok(now) = locked.load() else { return };
-    let _ = locked.save_host_details(&now);
-    let completed = edit::with_data_dirs(now.clone(), &sightings.data_dirs);
+    let completed = confirmed.added_to(now.clone());
     // An unfinished operation can be resumed only in its own generation.
     if completed == now || JournalContent::last_open(&session.store.journal_dir(), now.generation).is_some() {
         return;
     }
     let generation = now.generation.next();
     if locked.save(&Inventory { generation, ..completed }).is_ok() {
-        let hosts = numbers::count(sightings.data_dirs.len(), "host");
-        session.ui.say(&format!("recorded the data directory of {hosts} in generation {generation}"));
+        let (fact, hosts) = match confirmed.data_dirs.len() {
+            0 => ("machine id", confirmed.machine_ids.len()),
+            count => ("data directory", count),
+        };
+        let hosts = numbers::count(hosts, "host");
+        session.ui.say(&format!("recorded the {fact} of {hosts} in generation {generation}"));
     }
 }

@@ -196,7 +196,7 @@ fn pin_host_keys(
     learned: BTreeMap<HostAddress, String>,
 ) -> Result<Inventory, CommandError> {
     // A dry run saves nothing about new hosts, which includes the way to them.
-    let is_preview = session.settings.dry_run && session.store.has_noted_hosts();
+    let is_preview = session.settings.dry_run && session.store.sightings().has_new_hosts;
     let learned_of_jump_hosts =
         if is_preview { BTreeMap::new() } else { session.fleet.take_learned_jump_keys() };
     if learned.is_empty() && learned_of_jump_hosts.is_empty() {

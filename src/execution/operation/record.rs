@@ -72,12 +72,12 @@ impl InventoryChanges {
     /// Other operations, an editor or `git pull` may have changed the inventory in the meantime. Their
     /// changes are preserved.
     ///
-    /// The hosts' data directories are filled in with the same generation.
+    /// The confirmed facts about hosts are added with the same generation.
     pub(super) fn end(
         &self,
         locked: &InventoryGuard,
         planned: &Inventory,
-        data_dirs: &BTreeMap<HostAddress, String>,
+        confirmed: &edit::ConfirmedHosts,
     ) -> Result<(), CommandError> {
         let (recorded, now) = (self.apply(planned), locked.load()?);
         if recorded.generation == planned.generation {
@@ -89,7 +89,7 @@ impl InventoryChanges {
             let generation = now.generation.max(recorded.generation).next();
             Inventory { generation, ..self.with_moves(merge_records(now, planned, recorded)) }
         };
-        match locked.save(&edit::with_data_dirs(after.clone(), data_dirs)) {
+        match locked.save(&confirmed.added_to(after.clone())) {
             // Another operation is working on a cluster that shares a host.
             Err(error) if error.code == &codes::LOCK_HELD => locked.save(&after),
             saved => saved,
@@ -163,7 +163,7 @@ mod tests {
         for name in planned.clusters.keys() {
             let (deployed, founded) = (planned.servers_of(name), vec![name.clone()]);
             InventoryChanges { deployed, founded, ..Default::default() }
-                .end(&locked, &planned, &BTreeMap::new())
+                .end(&locked, &planned, &Default::default())
                 .unwrap();
         }
         let clusters = locked.load().unwrap().clusters;

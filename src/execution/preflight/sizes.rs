@@ -60,16 +60,13 @@ pub(crate) async fn fit_new_cluster(
     edited: EditOutcome,
     observed: &ObservedState,
     name: &ClusterName,
-    has_chosen_tablets: bool,
 ) -> Result<EditOutcome, CommandError> {
     let inventory = &edited.inventory;
     if !sizing::is_new(inventory, observed, name) {
         return Ok(edited);
     }
     let Some(sizes) = measure(session, inventory, Some(observed), name).await? else { return Ok(edited) };
-    let keeps_tablets =
-        has_chosen_tablets || session.store.has_chosen_tablets(inventory.clusters[name].id)?;
-    let fitted = sizing::fit_cluster(inventory, name, &sizes, keeps_tablets);
+    let fitted = sizing::fit_cluster(inventory, name, &sizes);
     Ok(edited.and(fitted))
 }
 

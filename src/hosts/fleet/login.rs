@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use zeroize::Zeroizing;
 
-use super::details::HostDetails;
 use super::jump::{Hop, SshConfig};
 
 /// The time allowed for a login that has proved slow. It covers the timeouts of DNS and of `pam_systemd`.
@@ -76,7 +75,6 @@ pub struct LoginPrompts {
     /// Held from the time a question is asked until its answer has been accepted or refused.
     prompt_lock: Arc<tokio::sync::Mutex<()>>,
     known: Mutex<LoginCache>,
-    pub(super) details: Mutex<BTreeMap<HostAddress, HostDetails>>,
 }
 
 #[derive(Default)]
@@ -110,16 +108,7 @@ struct LoginCache {
 
 impl LoginPrompts {
     pub fn new(asker: Arc<dyn Asker>) -> Self {
-        LoginPrompts {
-            asker,
-            prompt_lock: Arc::default(),
-            known: Mutex::default(),
-            details: Mutex::default(),
-        }
-    }
-
-    pub(super) fn details_of(&self, address: &HostAddress) -> HostDetails {
-        self.details.lock().get(address).cloned().unwrap_or_default()
+        LoginPrompts { asker, prompt_lock: Arc::default(), known: Mutex::default() }
     }
 
     pub fn expect(&self, hosts: impl Iterator<Item = (HostAddress, String)>) {
@@ -254,9 +243,8 @@ pub enum KeyVerdict {
 pub struct Login {
     pub address: HostAddress,
     pub user: String,
-    /// The name whose settings in `~/.ssh/config` apply, if that is not the address.
-    pub(super) alias: Option<HostAddress>,
-    pub(super) details: HostDetails,
+    /// The host's entry, with the alias, address and key for ssh.
+    pub(super) host: model::Host,
     pins: Vec<String>,
     accept_new: bool,
     /// Whether to stop after the host has presented its key, without logging in.
@@ -351,10 +339,9 @@ impl Login {
         let pins =
             if host.host_key.is_empty() { accepted.into_iter().collect() } else { host.host_key.clone() };
         Login {
-            details: prompts.details_of(&address).valid_for(host),
             address,
             user: host.user.clone(),
-            alias: host.ssh_alias.clone(),
+            host: host.clone(),
             pins,
             accept_new: host.accept_new,
             is_host_key_only,

@@ -127,12 +127,12 @@ pub(super) async fn has_known_authority(login: &Login, port: u16) -> bool {
 /// SSH address, because the operator updates the alias when a public address changes.
 pub(super) async fn configuration(login: &Login, port: u16) -> SshConfig {
     let (user, port) = (Some(login.user.as_str()), non_default_port(port));
-    if let Some(address) = login.details.scoped_address() {
+    if let Some(address) = login.host.scoped_ssh_address() {
         return SshConfig::of(&address, user, port).await;
     }
-    let name = login.alias.as_ref().unwrap_or(&login.address);
+    let name = login.host.ssh_alias.as_ref().unwrap_or(&login.address);
     let own = SshConfig::of(name.as_str(), user, port).await;
-    match &login.details.ssh_address {
+    match &login.host.ssh_address {
         Some(address) if address != name && own.hostname == name.as_str() => {
             SshConfig::of(address.as_str(), user, port).await
         }
@@ -279,10 +279,10 @@ fn master_command(
     if !login.may_ask_password {
         command.args(["-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no"]);
     }
-    if let Some(file) = &login.details.identity_file {
+    if let Some(file) = &login.host.ssh_key {
         command.arg("-i").arg(file);
     }
-    let destination = match (&login.details.ssh_address, &login.alias) {
+    let destination = match (&login.host.ssh_address, &login.host.ssh_alias) {
         (Some(_), _) => own.destination.as_str(),
         (None, Some(alias)) => {
             // The inventory's address applies even if the alias has changed or is unknown on this machine.
@@ -402,7 +402,7 @@ fn login_error(login: &Login, stderr: &str, has_jump_host: bool) -> HostError {
         format!(
             "{message}; connected via jump host, try: ssh {}@{}",
             login.user,
-            login.alias.as_ref().unwrap_or(&login.address)
+            login.host.ssh_alias.as_ref().unwrap_or(&login.address)
         )
     } else {
         message

@@ -13,7 +13,6 @@ pub(crate) mod connection_test;
 pub mod control;
 mod control_line;
 pub mod copy;
-mod details;
 pub mod digest;
 pub mod files;
 mod first_contact;
@@ -43,7 +42,6 @@ use std::time::Duration;
 
 pub use control::ControlClient;
 pub(crate) use control_line::no_daemon;
-pub(crate) use details::HostDetails;
 use dkc_base::ids::HostAddress;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model;
@@ -275,7 +273,7 @@ struct Way {
     port: u16,
     is_local: bool,
     ssh_address: Option<HostAddress>,
-    identity_file: Option<PathBuf>,
+    ssh_key: Option<String>,
 }
 
 type Slot = tokio::sync::Mutex<Option<(Host, Way)>>;
@@ -333,9 +331,8 @@ impl Fleet {
     ) -> Result<Host, HostError> {
         let slot = self.hosts.lock().entry(address.clone()).or_default().clone();
         let mut slot = slot.lock().await;
-        let HostDetails { ssh_address, identity_file, .. } = self.details_of(address).valid_for(host);
-        let (user, port, is_local) = (host.user.clone(), host.port, host.local);
-        let way = Way { user, port, is_local, ssh_address, identity_file };
+        let model::Host { user, port, local: is_local, ssh_address, ssh_key, .. } = host.clone();
+        let way = Way { user, port, is_local, ssh_address, ssh_key };
         // The command that accepted the key may have been a dry run, which pins nothing.
         let has_key = is_local || !host.host_key.is_empty() || self.prompts.learn_accepted_key(address);
         let open = match slot.as_ref() {
@@ -391,19 +388,6 @@ impl Fleet {
     /// Registers the pinned keys of all hosts that may serve as jump hosts.
     pub(crate) fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
         self.prompts.know_jump_hosts(pins);
-    }
-
-    /// Replaces the details of all hosts.
-    pub(crate) fn know_hosts(&self, details: BTreeMap<HostAddress, HostDetails>) {
-        *self.prompts.details.lock() = details;
-    }
-
-    pub(crate) fn know_host(&self, address: &HostAddress, details: HostDetails) {
-        self.prompts.details.lock().insert(address.clone(), details);
-    }
-
-    pub(crate) fn details_of(&self, address: &HostAddress) -> HostDetails {
-        self.prompts.details_of(address)
     }
 
     /// Sets the id under which hosts record the files that this session writes.

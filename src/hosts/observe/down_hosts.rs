@@ -59,8 +59,7 @@ impl DownHostDetector {
         (address, host): (&HostAddress, &model::Host),
         limit: Duration,
     ) -> HostView {
-        let details = fleet.details_of(address).valid_for(host);
-        let target = details.ssh_address.as_ref().unwrap_or(address);
+        let target = host.ssh_address.as_ref().unwrap_or(address);
         let door = if inventory.is_ring_view() {
             // A backup node uses no SSH.
             tokio::time::sleep(limit).await;

@@ -30,7 +30,6 @@ macro_rules! verbs {
 
         impl Verb {
             pub async fn run(self, session: &mut Session) -> Result<(), CommandError> {
-                session.store.forget_noted_hosts();
                 crate::execution::new_hosts::offer_logins_to_backups(session.store.clone());
                 match self {
                     $(Verb::$verb(args) => Box::pin($run(session, args)).await,)*

@@ -236,8 +236,8 @@ impl Store {
     }
 }
 
-/// Returns whether two inventories agree on a cluster's entry, parameters, slaves and hosts. Host keys and
-/// groups do not count, because they do not affect a plan.
+/// Returns whether two inventories agree on a cluster's entry, parameters, slaves and hosts. Host keys,
+/// machine ids and groups do not count, because they do not affect a plan.
 fn is_same_cluster(one: &Inventory, other: &Inventory, name: &ClusterName) -> bool {
     let part = |inventory: &Inventory| {
         let cluster = inventory.clusters.get(name).cloned();
@@ -246,7 +246,7 @@ fn is_same_cluster(one: &Inventory, other: &Inventory, name: &ClusterName) -> bo
         slaves.retain(|_, slave| slave.cluster == *name);
         let host = |node: &NodeName| {
             let host = inventory.host(&inventory.host_of(node)?)?.into_owned();
-            Some(Host { host_key: Vec::new(), group: Vec::new(), ..host })
+            Some(Host { host_key: Vec::new(), group: Vec::new(), machine_id: None, ..host })
         };
         (cluster, group, slaves, inventory.nodes_of(name).iter().map(host).collect::<Vec<_>>())
     };

@@ -7,14 +7,11 @@ use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
 use dkc_platform::durable_file::if_exists;
 
-use super::{Store, files, parse};
+use super::{Store, files};
 use crate::errors::{CommandError, codes};
 
 /// Number of generations to keep. They cover some weeks of work and take a few megabytes at most.
 pub const GENERATIONS_MAX: usize = 50;
-
-/// The copy of the current generation, as dkc saved it.
-const LAST_SAVED: &str = "last-saved.yaml";
 
 /// An earlier generation and the file that holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,19 +44,19 @@ impl Store {
             CommandError::new(&codes::GENERATION_UNKNOWN, format!("generation {generation} is not kept"))
                 .next("history")
         })?;
-        self.with_holds(parse(&text, &file)?)
+        Ok(self.parse(&text, &file)?.0)
     }
 
     /// Returns the newest inventory that is intact, apart from the inventory file itself.
     pub(crate) fn last_intact(&self) -> Result<Option<Inventory>, CommandError> {
-        let copy = self.generations_dir().join(LAST_SAVED);
-        let saved = files::read(&copy).ok().flatten().and_then(|text| parse(&text, &copy).ok());
+        let copy = self.last_saved_file();
+        let saved = files::read(&copy).ok().flatten().and_then(|text| Some(self.parse(&text, &copy).ok()?.0));
         // An earlier release saves the inventory without updating the copy.
         match self.generations()?.last() {
             Some(kept) if saved.as_ref().is_none_or(|saved| saved.generation <= kept.generation) => {
                 self.load_generation(kept.generation).map(Some)
             }
-            _ => saved.map(|saved| self.with_holds(saved)).transpose(),
+            _ => Ok(saved),
         }
     }
 
@@ -67,15 +64,13 @@ impl Store {
     pub(super) fn keep_copy_of_saved(&self, text: &str) {
         // Ignore a failure, because the inventory itself is already saved. If this copy is missing or
         // outdated, `undo --broken` restores the previous generation instead.
-        let directory = self.generations_dir();
-        let _ = files::make_private_dir(&directory)
-            .and_then(|()| files::replace(&directory.join(LAST_SAVED), text));
+        let _ = files::make_private_dir(&self.generations_dir())
+            .and_then(|()| files::replace(&self.last_saved_file(), text));
     }
 
     /// Keeps the inventory that is about to be replaced, and deletes the oldest generations.
-    pub(super) fn keep(&self, text: &str) -> Result<(), CommandError> {
+    pub(super) fn keep(&self, text: &str, generation: Generation) -> Result<(), CommandError> {
         files::make_private_dir(&self.generations_dir())?;
-        let generation = parse(text, &self.inventory_file())?.generation;
         files::replace(&self.generation_file(generation), text)?;
         let kept = self.generations()?;
         for old in &kept[..kept.len().saturating_sub(GENERATIONS_MAX)] {
@@ -86,16 +81,16 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the file with a generation's host details. It exists only if they were changed next.
-    pub(super) fn kept_details_file(&self, generation: Generation) -> PathBuf {
-        self.generations_dir().join(format!("{generation}.host-details.yaml"))
+    /// Returns the copy of the current generation, as dkc saved it.
+    pub(super) fn last_saved_file(&self) -> PathBuf {
+        self.generations_dir().join("last-saved.yaml")
     }
 
     pub(super) fn generations_dir(&self) -> PathBuf {
         self.dir.join("generations")
     }
 
-    fn generation_file(&self, generation: Generation) -> PathBuf {
+    pub(super) fn generation_file(&self, generation: Generation) -> PathBuf {
         self.generations_dir().join(format!("{generation}.yaml"))
     }
 }

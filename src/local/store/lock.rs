@@ -13,8 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use dkc_inventory::model::Inventory;
-use dkc_inventory::planning::InventoryDigest;
-use dkc_inventory::yaml;
+use dkc_inventory::{planning, yaml};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
@@ -74,24 +73,26 @@ impl InventoryGuard {
         self.still_held()?;
         check_readable(inventory)?;
         let path = self.store.inventory_file();
-        let present = self.load().ok();
-        if let Some(present) = &present {
-            self.store.check_unclaimed(present, inventory, self.claims.as_deref())?;
-        }
-        self.save_host_details(inventory)?;
-        let written = self.store.save_holds(inventory)?;
-        let text = match files::read(&path)? {
-            Some(before) => {
-                self.store.keep(&before)?;
-                yaml::to_text_after(&written, &before)
-            }
-            None => yaml::to_text(&written),
+        let Some(before) = files::read(&path)? else {
+            self.store.check_unclaimed(&Inventory::empty(), inventory, self.claims.as_deref())?;
+            self.replace_text(&yaml::to_text(inventory))?;
+            changes::note(Change::Inventory);
+            return Ok(());
         };
-        files::replace(&path, &text)?;
-        let is_same =
-            present.is_some_and(|item| InventoryDigest::of(&item) == InventoryDigest::of(inventory));
+        let (present, version) = self.store.parse(&before, &path)?;
+        self.store.check_unclaimed(&present, inventory, self.claims.as_deref())?;
+        let text = self.store.prepare_text(inventory, version, &before)?;
+        self.store.keep(&before, present.generation)?;
+        self.replace_text(&text)?;
+        let is_same = planning::check_unchanged(&present, inventory).is_ok();
         changes::note(if is_same { Change::HostKeys } else { Change::Inventory });
-        self.store.keep_copy_of_saved(&text);
+        Ok(())
+    }
+
+    pub(super) fn replace_text(&self, text: &str) -> Result<(), CommandError> {
+        self.still_held()?;
+        files::replace(&self.store.inventory_file(), text)?;
+        self.store.keep_copy_of_saved(text);
         Ok(())
     }
 
@@ -102,11 +103,8 @@ impl InventoryGuard {
         let broken_path = path.with_extension(format!("broken-{}", inventory.generation));
         // Copy instead of renaming, so that a symlink stays in place.
         std::fs::copy(&path, &broken_path).map_err(|e| files::cannot("copy", &path, &e))?;
-        self.save_host_details(inventory)?;
-        let text = yaml::to_text(&self.store.save_holds(inventory)?);
-        files::replace(&path, &text)?;
+        self.replace_text(&self.store.prepare_text(inventory, self.store.file_version(), "")?)?;
         changes::note(Change::Inventory);
-        self.store.keep_copy_of_saved(&text);
         Ok(broken_path)
     }
 

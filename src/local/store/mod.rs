@@ -11,13 +11,11 @@ mod authority_exports;
 mod backup_record;
 mod backup_secrets;
 mod backup_tests;
-mod chosen_tablets;
 mod claims;
 mod files;
 mod generations;
-mod held_formats;
-mod host_details;
 mod lock;
+mod migrate;
 mod owner;
 mod sightings;
 mod staged;
@@ -31,7 +29,7 @@ pub(crate) use backup_record::{BackupRecord, RECIPIENTS_FILE};
 pub(crate) use backup_tests::BackupTest;
 pub(crate) use claims::{Claim, HeldClaims};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::yaml;
+use dkc_inventory::yaml::{self, FileVersion};
 pub use generations::{GENERATIONS_MAX, GenerationFile};
 pub use lock::{InventoryGuard, check_readable};
 pub use owner::Owner;
@@ -55,13 +53,12 @@ pub(crate) const INVENTORY_FILE: &str = "inventory.yaml";
 #[derive(Debug, Clone)]
 pub struct Store {
     dir: PathBuf,
-    noted_hosts: Arc<Mutex<host_details::DetailsByHost>>,
     sightings: Arc<Mutex<sightings::Sightings>>,
 }
 
 impl Store {
     pub fn at(dir: PathBuf) -> Store {
-        Store { dir, noted_hosts: Arc::default(), sightings: Arc::default() }
+        Store { dir, sightings: Arc::default() }
     }
 
     pub(crate) fn sightings(&self) -> parking_lot::MutexGuard<'_, sightings::Sightings> {
@@ -121,12 +118,20 @@ impl Store {
 
     /// Reads the inventory. A directory without one is an empty inventory.
     pub fn load(&self) -> Result<Inventory, CommandError> {
-        match files::read(&self.inventory_file())? {
-            Some(text) => self.with_holds(
-                parse(&text, &self.inventory_file()).map_err(|error| self.with_undo_advice(error))?,
-            ),
-            None => Ok(Inventory::empty()),
-        }
+        let file = self.inventory_file();
+        let Some(text) = files::read(&file)? else { return Ok(Inventory::empty()) };
+        // `undo --broken` cannot repair a side file.
+        let advise =
+            |error| if yaml::parse(&text, "").is_ok() { error } else { self.with_undo_advice(error) };
+        Ok(self.parse(&text, &file).map_err(advise)?.0)
+    }
+
+    /// Returns the version of the inventory file. If that file is broken, its newest intact copy decides.
+    pub(crate) fn file_version(&self) -> FileVersion {
+        let kept = self.generations().unwrap_or_default().pop().map(|kept| kept.file);
+        let mut all = [self.inventory_file(), self.last_saved_file()].into_iter().chain(kept);
+        let version = |file: PathBuf| Some(yaml::parse_with_version(&files::read(&file).ok()??, "").ok()?.1);
+        all.find_map(version).unwrap_or(FileVersion::Two)
     }
 
     /// Takes the lock, or fails with an error that names the current holder. `text` is the redacted command
@@ -152,11 +157,6 @@ impl Store {
                 .next("correct the file"),
         }
     }
-}
-
-/// Parses the text of an inventory file. `file` is used in error messages.
-fn parse(text: &str, file: &Path) -> Result<Inventory, CommandError> {
-    Ok(yaml::parse(text, &file.display().to_string())?)
 }
 
 /// Returns the directory of the journals of the inventory that has this directory of authorities.

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::HostAddress;
+use dkc_inventory::edit::ConfirmedHosts;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sightings {
     /// The hosts that answered when they were last asked.
     pub hosts: BTreeMap<HostAddress, Sighting>,
-    /// The data directories that a completed plan has confirmed, and that its inventory lacked.
-    pub data_dirs: BTreeMap<HostAddress, String>,
-    /// Whether a completed plan has confirmed a new data directory or machine id.
-    pub is_unsaved: bool,
+    pub confirmed: ConfirmedHosts,
+    /// Whether the command has met hosts that the inventory lacks.
+    pub has_new_hosts: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

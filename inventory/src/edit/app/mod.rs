@@ -1,7 +1,7 @@
 //! Edits all pairs of an application together.
 //!
-//! *Invariant:* the inventory has no entry for an application. An application is a namespace with its pairs,
-//! so `fetch` and the previous release handle it like any other pairs.
+//! *Invariant:* an application is a namespace with its pairs. The inventory's file has one record for it
+//! (`files/yaml/apps.rs`), and the nodes' files have the pairs, from which `fetch` finds the record again.
 
 mod change;
 mod register;
@@ -40,15 +40,7 @@ impl App {
     /// memcached, and with a password rather than without. The memcached pairs that `launch` opens for
     /// `default` are no application.
     pub fn pairs<'i>(&self, inventory: &'i Inventory) -> Vec<(SlaveId, &'i Pair)> {
-        let rank = |pair: &Pair| (pair.protocol == Protocol::Redis, pair.password_sha256.is_some());
-        let mut pairs = self.all_pairs(inventory);
-        pairs.retain(|(_, pair)| {
-            !pair.is_on_socket()
-                && (pair.protocol == Protocol::Redis || self.namespace != Namespace::default())
-        });
-        let best = pairs.iter().map(|(_, pair)| rank(pair)).max();
-        pairs.retain(|(_, pair)| Some(rank(pair)) == best);
-        pairs
+        main_pairs(self.all_pairs(inventory))
     }
 
     /// Returns the protocol of the application's pairs, or `None` if it has none.
@@ -88,4 +80,15 @@ impl App {
     fn slave_on(&self, inventory: &Inventory, host: &HostAddress) -> Option<SlaveId> {
         inventory.proxies_of(&self.cluster).into_iter().find(|id| self.is_on(inventory, *id, host))
     }
+}
+
+/// Reduces the pairs of one namespace to those of [`App::pairs`].
+pub(crate) fn main_pairs(mut pairs: Vec<(SlaveId, &Pair)>) -> Vec<(SlaveId, &Pair)> {
+    let rank = |pair: &Pair| (pair.protocol == Protocol::Redis, pair.password_sha256.is_some());
+    pairs.retain(|(_, pair)| {
+        !pair.is_on_socket() && (pair.protocol == Protocol::Redis || pair.namespace != Namespace::default())
+    });
+    let best = pairs.iter().map(|(_, pair)| rank(pair)).max();
+    pairs.retain(|(_, pair)| Some(rank(pair)) == best);
+    pairs
 }

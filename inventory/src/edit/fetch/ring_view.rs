@@ -29,6 +29,7 @@ impl Inventory {
             id: file.cluster_id,
             replicas,
             tablets: default_tablets(servers.len()),
+            has_chosen_tablets: false,
             servers,
             removed: Vec::new(),
             next_node_id: NodeId(members.iter().map(|member| member.node_id.0).max().unwrap_or(0) + 1),

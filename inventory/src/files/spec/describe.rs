@@ -77,7 +77,8 @@ fn serialized_fields(value: &impl Serialize) -> Fields {
 /// Returns the settings that differ from the defaults. Host groups are only names in one inventory.
 fn host_fields(host: &Host) -> Fields {
     let data_dir = host.data_dir.clone().filter(|dir| !crate::edit::is_default_data_dir(dir));
-    let host = &Host { data_dir, ..host.clone() };
+    // An interface and a key's path are valid only on this machine.
+    let host = &Host { data_dir, ssh_interface: None, ssh_key: None, machine_id: None, ..host.clone() };
     let (mut settings, defaults) = (serialized_fields(host), serialized_fields(&Host::with_defaults()));
     settings.retain(|field| field.0 != "group" && !defaults.contains(field));
     settings

@@ -79,6 +79,9 @@ fn fields(address: &HostAddress, host: &Host) -> Vec<(String, Document)> {
     if host.accept_new {
         fields.push(field("accept_new", true));
     }
+    fields.extend(host.ssh_alias.as_ref().map(|name| field("ssh_alias", name.as_str())));
+    fields.extend(host.ssh_address.as_ref().map(|address| field("ssh_address", address.as_str())));
+    fields.extend(host.ssh_key.as_deref().map(|path| field("ssh_key", path)));
     fields
 }
 

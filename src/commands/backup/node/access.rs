@@ -136,7 +136,9 @@ impl NodeAccess {
             // Old members can contradict a new configuration until the next ring map arrives.
             return if ring.is_none() && cluster.is_some() { Ok(()) } else { Err(fault) };
         }
-        durable_file::replace(&path, yaml::to_text(&view).as_bytes(), PRIVATE_MODE).map_err(failed)
+        // After a rollback, the node's earlier program reads this file.
+        let text = yaml::to_text_after(&view, yaml::FileVersion::One, "");
+        durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE).map_err(failed)
     }
 }
 

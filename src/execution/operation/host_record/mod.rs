@@ -14,7 +14,7 @@ use dkc_inventory::edit::is_valid_host;
 use dkc_inventory::model::{Host as HostEntry, Inventory, THIS_MACHINE};
 use serde::{Deserialize, Serialize};
 
-use crate::hosts::fleet::{Host, HostDetails, HostError, Input, Script};
+use crate::hosts::fleet::{Host, HostError, Input, Script};
 
 const KIND: &str = "hosts";
 const WRITE: &str = include_str!("scripts/write.sh");
@@ -51,22 +51,17 @@ pub(crate) struct RecordedHost {
 
 impl RecordedHost {
     /// Returns `None` for the operator's own machine, which has no login.
-    pub(crate) fn of(
-        inventory: &Inventory,
-        address: &HostAddress,
-        details: HostDetails,
-    ) -> Option<RecordedHost> {
+    pub(crate) fn of(inventory: &Inventory, address: &HostAddress) -> Option<RecordedHost> {
         let host = inventory.hosts.get(address).filter(|host| !host.local)?;
-        let details = details.valid_for(host);
         let slaves = inventory.slaves.values().filter(|slave| slave.host.as_ref() == Some(address));
         Some(RecordedHost {
             address: address.clone(),
             name: host.ssh_alias.clone(),
             user: host.user.clone(),
-            ssh_address: details.ssh_address,
+            ssh_address: host.ssh_address.clone(),
             port: host.port,
             zone: host.zone.clone(),
-            machine: details.machine,
+            machine: host.machine_id.clone(),
             data_dir: host.data_dir.clone(),
             slaves: slaves.map(|slave| slave.node_uuid).collect(),
         })
@@ -74,8 +69,8 @@ impl RecordedHost {
 
     /// Returns `base` with the recorded settings.
     pub(crate) fn entry(&self, base: HostEntry) -> HostEntry {
-        let RecordedHost { name, user, port, zone, data_dir, .. } = self.clone();
-        HostEntry { ssh_alias: name, user, port, zone, data_dir, ..base }
+        let RecordedHost { name, user, ssh_address, port, zone, machine, data_dir, .. } = self.clone();
+        HostEntry { ssh_alias: name, user, ssh_address, port, zone, machine_id: machine, data_dir, ..base }
     }
 
     fn is_valid(&self) -> bool {

@@ -83,10 +83,8 @@ pub(super) async fn prepare(
     let is_same_machine = |address: &HostAddress| {
         registered == Some(address)
             || facts.get("address") == Some(address.as_str())
-            || session
-                .host_details(address)
-                .machine
-                .is_some_and(|id| facts.get("machine") == Some(id.as_str()))
+            || (inventory.hosts.get(address).and_then(|host| host.machine_id.as_deref()))
+                .is_some_and(|id| facts.get("machine") == Some(id))
     };
     let mut servers = inventory.clusters.values().flat_map(|cluster| &cluster.servers);
     let has_server = servers.any(|server| is_same_machine(&server.address.host));

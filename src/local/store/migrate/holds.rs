@@ -12,8 +12,8 @@ use dkc_inventory::generation::Generation;
 use dkc_inventory::model::{Inventory, Overrides};
 use serde::{Deserialize, Serialize};
 
-use super::{Store, files};
 use crate::errors::CommandError;
+use crate::local::store::{Store, files};
 
 /// Each value that the release of its name cannot read, with its file.
 const RELEASES: [(&str, &str); 2] = [("0.4.0", "held-formats.yaml"), ("0.5.0", "held-formats-0.5.0.yaml")];
@@ -31,8 +31,8 @@ impl Store {
     }
 
     /// Saves the holds, and returns the inventory without them.
-    pub(super) fn save_holds(&self, inventory: &Inventory) -> Result<Inventory, CommandError> {
-        RELEASES.into_iter().try_fold(inventory.clone(), |rest, release| self.save_hold(rest, release))
+    pub(super) fn save_holds(&self, inventory: Inventory) -> Result<Inventory, CommandError> {
+        RELEASES.into_iter().try_fold(inventory, |rest, release| self.save_hold(rest, release))
     }
 
     fn with_hold(
