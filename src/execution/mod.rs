@@ -1,6 +1,7 @@
 //! Everything with which a command does its work: the session, the stages of an operation, and the queries
 //! that several commands share.
 
+pub(crate) mod databases;
 pub(crate) mod discovery;
 pub(crate) mod feed_client;
 pub(crate) mod joined_slave;

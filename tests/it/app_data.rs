@@ -111,17 +111,42 @@ fn every_command_that_takes_an_applications_name_has_its_three_databases() {
     last(&mut Client::to(&live), "set a:0 zero ; select 1 ; set a:1 one ; select 15 ; set a:15 last");
     assert_eq!(counts(&usage(&loopback, "shop")), json!([[0, "a:", 1], [1, "a:", 1], [15, "a:", 1]]));
     loopback.dkc("data shop count").ok().says("database 1 has 1 more key").says("database 15 has 1 more key");
-    loopback
-        .dkc("data shop export")
-        .exits(1)
-        .says("the keys of database 1,")
-        .says("the keys of database 15,");
+    let json = loopback.stage.state().join("shop.jsonl").display().to_string();
+    loopback.dkc(&format!("data shop export --to {json}")).ok().says("3 records");
+    assert!(loopback.dkc("data shop export --format redis").ok().stdout.contains("SELECT\r\n$2\r\n15\r\n"));
+    loopback.dkc("data shop export --format memcached").exits(1).says("the keys of database 15,");
     let dump = loopback.stage.state().join("shop.rdb");
     loopback.ok(&format!("data shop export --format rdb --to {}", dump.display()));
-    let dump = String::from_utf8_lossy(&std::fs::read(dump).expect("the export")).into_owned();
-    assert!(["zero", "one", "last"].iter().all(|value| dump.contains(value)));
+    for file in [json.clone(), dump.display().to_string()] {
+        loopback.ok(&format!("data import --app copy {file}"));
+        has_all(&staging, &format!("the import of {file}"));
+        loopback.dkc(&format!("data import --app copy {file} --dry-run")).ok().says("replaces 3 keys");
+        last(&mut Client::to(&staging), "flushall");
+    }
+    loopback.dkc("data shop export --prefix a:").ok().says("a:15");
+    let one = loopback.stage.state().join("one.jsonl").display().to_string();
+    loopback.ok(&format!("data shop export --database 15 --to {one}"));
+    loopback.dkc(&format!("data shop import {one} --dry-run")).ok().says("1 key of namespace {shop}-15");
+    loopback.dkc("data shop export --database 16").exits(2).says("--database").never_says("unknown command");
+    // A pipe's own key in one database says nothing about the key of that name in another one.
+    last(&mut Client::to(&staging), "select 1 ; set same live");
+    let records =
+        [0, 1].map(|number| json!({"database": number, "key": "same", "type": "string", "value": "new"}));
+    let piped = loopback.stage.state().join("piped.jsonl");
+    std::fs::write(&piped, format!("{}\n{}\n", records[0], records[1])).expect("written");
+    let mut import = loopback.stage.program();
+    import
+        .args(["data", "import", "--app", "copy", "-"])
+        .stdin(std::fs::File::open(piped).expect("the records"));
+    assert_eq!(import.output().expect("an import").status.code(), Some(1));
+    assert_eq!(last(&mut Client::to(&staging), "select 1 ; get same"), "live");
+    last(&mut Client::to(&staging), "flushall");
+    // Without a pair, `plain-1` may be somebody else's namespace.
+    loopback.dkc(&format!("data import --namespace plain {json}")).exits(1).says("--database 15 imports it");
+    loopback.dkc(&format!("data import --namespace other {json} --database 15")).ok().says("1 record");
     loopback.dkc("token issue --app shop --yes -o json").ok().says("\"{shop}-1\"").says("\"{shop}-15\"");
     loopback.ok("token issue --namespace {copy}-2 --yes");
+    loopback.dkc(&format!("data import --app copy {json} --dry-run")).ok().says("would leave out");
     loopback.dkc("token issue --app copy --yes -o json").ok().never_says("\"{copy}-2\"");
     loopback.dkc("token issue --app shop --no-databases --yes -o json").ok().never_says("{shop}-1");
     loopback

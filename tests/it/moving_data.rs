@@ -51,7 +51,7 @@ fn an_export_shows_one_moment_and_names_what_it_cannot_hold() {
     );
 
     pipe(&mut client, &format!("flushdb ; {LIBRARY} ; select 3 ; set job 3"));
-    loopback.dkc(export).exits(1).says("the keys of database 3").says("the function libraries");
+    loopback.dkc(export).exits(1).says(r#"{"database":3,"key":"#).says("the function libraries");
     loopback.dkc(&format!("{export} --database 3")).ok().says("\"job\"");
 }
 

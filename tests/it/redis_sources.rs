@@ -164,10 +164,7 @@ fn an_rdb_file_is_imported_and_skipped_data_is_reported() {
     assert_eq!(ask(&port, "dbsize"), "0");
     fs::write(&path, complete).unwrap();
     let output = loopback.exits(&import, 1);
-    assert!(
-        output.contains("(value_max_bytes): \"huge\"") && output.contains("--database 2 imports it"),
-        "{output}"
-    );
+    assert!(output.contains("(value_max_bytes): \"huge\""), "{output}");
     for size in ["3", "700"] {
         for line in [
             "lrange list# 0 -1",
@@ -183,9 +180,10 @@ fn an_rdb_file_is_imported_and_skipped_data_is_reported() {
             assert!(ask(&port, &line) == run_command(&redis, &line), "{line}");
         }
     }
-    let advice = output.lines().find_map(|line| line.trim().strip_prefix("try:")).expect("advice");
-    loopback.ok(advice.trim());
     assert_eq!([ask(&port, "-n 2 get far"), ask(&port, "exists far")], ["v", "0"]);
+    let output = loopback.exits(&format!("{import} --namespace unserved"), 1);
+    let advice = output.lines().find_map(|line| line.trim().strip_prefix("try:")).expect("advice");
+    loopback.dkc(advice.trim()).ok().says("1 record in namespace unserved-2");
     loopback.ok(&format!("{import} --database 2"));
     assert_eq!([ask(&port, "get far"), ask(&port, "dbsize")], ["v", "13"]);
 }

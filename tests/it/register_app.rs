@@ -157,11 +157,14 @@ fn an_application_is_used_limited_and_removed_by_its_name() {
     loopback.ok("data --namespace {shop}-2 set other yes");
     loopback
         .dkc("data shop export")
+        .ok()
+        .says(r#"{"database":2,"key":{"text":"other"}"#)
+        .says("lacks the users");
+    loopback
+        .dkc("data shop export --format memcached")
         .exits(1)
         .says("the keys of database 2")
-        .says("lacks the users")
         .says("{shop}-2");
-    loopback.dkc("data shop export --format redis").exits(1).says("the keys of database 2");
     let rdb = format!("export --format rdb --to {}", loopback.stage.state().join("dump.rdb").display());
     loopback.dkc(&format!("data shop {rdb}")).ok().says("lacks the users").never_says("database");
     loopback.dkc("data blog export").ok().never_says("lacks");

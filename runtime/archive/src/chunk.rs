@@ -180,7 +180,7 @@ impl ChunkWriter {
         let (namespace, file) = (namespace.clone(), name);
         let chunk = Chunk { file, tablet, namespace, ..Chunk::default() };
         let mut writer = ChunkWriter { path, out, chunk, blocks: Blocks::default(), text_bytes: 0 };
-        writer.lines(lines::header_line(cluster, &writer.chunk.namespace).as_bytes())?;
+        writer.lines(lines::header_line(cluster, &writer.chunk.namespace, false).as_bytes())?;
         Ok(writer)
     }
 

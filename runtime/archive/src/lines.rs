@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 /// Maximum length of a line. A longer record would not fit into a request to a server.
 pub const LINE_MAX_BYTES: u64 = 95 * 1024 * 1024;
 
-/// The format version. Increase it when an older reader would misread a new file.
+/// The format of one namespace.
 const FORMAT: u32 = 1;
+/// The format in which a record can name its Redis database. A reader of format 1 would merge the databases.
+const FORMAT_WITH_DATABASES: u32 = 2;
 
 /// The first line of an export.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,13 +38,22 @@ struct End {
     records: u64,
 }
 
-pub fn header_line(cluster: &ClusterName, namespace: &Namespace) -> String {
-    let header = Header { format: FORMAT, cluster: cluster.clone(), namespace: namespace.clone() };
+impl Header {
+    pub(crate) fn has_databases(&self) -> bool {
+        self.format >= FORMAT_WITH_DATABASES
+    }
+}
+
+pub fn header_line(cluster: &ClusterName, namespace: &Namespace, has_databases: bool) -> String {
+    let format = if has_databases { FORMAT_WITH_DATABASES } else { FORMAT };
+    let header = Header { format, cluster: cluster.clone(), namespace: namespace.clone() };
     json_line(&HeaderLine { dkc_export: header })
 }
 
-pub fn record_line(record: &ExportedRecord) -> String {
-    json_line(record)
+/// Returns the line of a record. Database 0 is not named.
+pub fn record_line(record: &ExportedRecord, database: u32) -> String {
+    let line = json_line(record);
+    if database == 0 { line } else { format!("{{\"database\":{database},{}", &line[1..]) }
 }
 
 pub fn end_line(records: u64) -> String {
@@ -120,9 +131,9 @@ impl Lines {
     /// Checks that the header comes first and that this release reads its format.
     pub(crate) fn take_header(&mut self, number: u64, header: Header) -> Result<(), String> {
         let format = header.format;
-        if format > FORMAT {
+        if format > FORMAT_WITH_DATABASES {
             return Err(format!(
-                "format {format} comes from a newer release; this release reads up to {FORMAT}"
+                "format {format} comes from a newer release; this release reads up to {FORMAT_WITH_DATABASES}"
             ));
         }
         if self.header.is_some() || self.records > 0 {
@@ -165,7 +176,7 @@ mod tests {
     }
 
     fn header() -> String {
-        header_line(&"c0".parse().unwrap(), &"default".parse().unwrap())
+        header_line(&"c0".parse().unwrap(), &"default".parse().unwrap(), false)
     }
 
     #[test]
@@ -190,7 +201,7 @@ mod tests {
         check(format!("{}{}", header(), &RECORD[..20]), "line 2");
         check(format!("{}{}{RECORD}", header(), end_line(0)), "follows the end");
         check(format!("{RECORD}\n{}", header()), "a second export");
-        check(header().replace("\"format\":1", "\"format\":2"), "newer release");
+        check(header().replace("\"format\":1", "\"format\":3"), "newer release");
         check("set k 0 0 1".into(), "line 1");
     }
 }

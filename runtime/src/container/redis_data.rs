@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dkc_archive::import::{Files, ImportError, ImportLimits};
+use dkc_archive::import::{Batch, Files, ImportError, ImportLimits};
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::{
@@ -103,7 +103,7 @@ impl RedisData {
         let mut files =
             Files::open(&self.path, ImportLimits { database: database.map(u64::from), ..self.limits })?;
         // The check also finds commands that follow a snapshot.
-        files.check(&Namespace::default())?;
+        files.check(&[Namespace::default()])?;
         Ok(files)
     }
 
@@ -115,7 +115,7 @@ impl RedisData {
             let mut files = self.open(Some(*database)).map_err(unreadable)?;
             let mut reader = files.reader().map_err(unreadable)?;
             let (mut source, mut guard) = (files.source(&mut *reader), None);
-            while let Some(records) = source.next_batch().map_err(unreadable)? {
+            while let Some(Batch { records, .. }) = source.next_batch().map_err(unreadable)? {
                 let request = ControlRequest::guarded_import(namespace.clone(), records, false, guard.take());
                 guard = self.store(server_dir, &request)?;
             }

@@ -15,6 +15,7 @@ use super::namespaces::check_empty_export;
 use super::server::word;
 use super::{Server, export_rdb};
 use crate::errors::{CommandError, codes, remedy};
+use crate::execution::databases::has_databases;
 use crate::execution::session::Session;
 use crate::ui::numbers;
 use dkc_archive::commands::{self, RedisCommands, STREAM_MAX_BYTES};
@@ -26,8 +27,8 @@ const PROGRESS_RECORDS: u64 = 1000;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "An export shows one moment. An RDB file has all Redis databases and functions of the namespace. The other formats hold one \
-                  database, so the command fails if there is more, unless you choose with --database or --prefix. `data import` reads the JSON lines; `redis-cli --pipe` and a memcached port load the commands.\n\nEXAMPLES\n  data export -n c0 --to c0.jsonl\n  \
+    after_help = "An export shows one moment, and has all Redis databases of an application. Only an RDB file also has its functions. If \
+                  anything is left out, the command fails, unless you choose with --database or --prefix. `data import` reads the JSON lines; `redis-cli --pipe` and a memcached port load the commands.\n\nEXAMPLES\n  data export -n c0 --to c0.jsonl\n  \
                   data export -n c0 --prefix user: --to users.jsonl\n  data export -n c0 --format redis --to c0.resp\n  data export -n c0 --format rdb --to dump.rdb"
 )]
 pub struct Args {
@@ -116,9 +117,6 @@ async fn export_records(
     args: Args,
     mut sink: Sink<'_>,
 ) -> Result<(), CommandError> {
-    if args.format == ExportFormat::Json {
-        sink.write(lines::header_line(&server.cluster, &server.namespace).as_bytes())?;
-    }
     let task = format!("export of {}", server.cluster);
     // On a terminal, progress lines would be mixed with an export to standard output.
     let progress = args.to.is_some().then(|| session.ui.progress(session.settings.output));
@@ -127,28 +125,50 @@ async fn export_records(
     }
     let (mut records, mut left_out, namespace) = (0, 0, server.namespace.clone());
     let mut redis = RedisCommands::new(STREAM_MAX_BYTES);
-    let take = |mut page: Vec<ExportedRecord>| {
-        if !args.prefix.is_empty() {
-            page.retain(|record| {
-                record.key.to_bytes().is_ok_and(|key| key.starts_with(args.prefix.as_bytes()))
-            });
-        }
-        for record in page {
-            match encode_record(record, args.format, &mut redis)? {
-                Some(bytes) => sink.write(&bytes)?,
-                None => left_out += 1,
-            }
-            records += 1;
-            if let Some(progress) = progress.as_ref().filter(|_| records % PROGRESS_RECORDS == 0) {
-                progress.advance(&task, records, &numbers::count(records, "record"));
-            }
-        }
-        Ok(())
-    };
     let is_whole = args.database.is_none() && args.prefix.is_empty();
+    let cluster = server.cluster.clone();
     let other_parts = with_snapshot(session, server, async |snapshot| {
-        snapshot.read(&namespace, take).await?;
-        if is_whole { other_parts(session, snapshot, &namespace).await } else { Ok(Vec::new()) }
+        let mut others =
+            if args.database.is_none() { other_databases(snapshot, &namespace).await? } else { Vec::new() };
+        let can_hold_all = !others.is_empty()
+            && args.format != ExportFormat::Memcached
+            && has_databases(session, &cluster, &namespace, None).await? == Some(true);
+        let included = if can_hold_all { std::mem::take(&mut others) } else { Vec::new() };
+        if args.format == ExportFormat::Json {
+            sink.write(lines::header_line(&cluster, &namespace, !included.is_empty()).as_bytes())?;
+        }
+        for (number, database) in [(0, namespace.clone())].into_iter().chain(included) {
+            if number > 0 && args.format == ExportFormat::Redis {
+                sink.write(&redis.select(number).map_err(invalid_record)?)?;
+            }
+            let take = |mut page: Vec<ExportedRecord>| {
+                if !args.prefix.is_empty() {
+                    page.retain(|record| {
+                        record.key.to_bytes().is_ok_and(|key| key.starts_with(args.prefix.as_bytes()))
+                    });
+                }
+                for record in page {
+                    match encode_record(record, number, args.format, &mut redis)? {
+                        Some(bytes) => sink.write(&bytes)?,
+                        None => left_out += 1,
+                    }
+                    records += 1;
+                    if let Some(progress) = progress.as_ref().filter(|_| records % PROGRESS_RECORDS == 0) {
+                        progress.advance(&task, records, &numbers::count(records, "record"));
+                    }
+                }
+                Ok(())
+            };
+            snapshot.read(&database, take).await?;
+        }
+        let describe =
+            |(number, name)| format!("the keys of database {number}, which are in namespace {name}");
+        // A prefix selects keys, so the databases that may be another application's are no loss.
+        let mut parts = Vec::from_iter(others.into_iter().filter(|_| is_whole).map(describe));
+        if is_whole && has_functions(session, snapshot, &namespace).await? {
+            parts.push("the function libraries".to_owned());
+        }
+        Ok(parts)
     })
     .await?;
     if args.format == ExportFormat::Json {
@@ -169,26 +189,32 @@ async fn export_records(
     let export = format!("data export -n {} --namespace {}", server.cluster, word(namespace.as_str()));
     Err(CommandError::new(&codes::DATA_REFUSED, format!("a part of namespace {namespace} is left out"))
         .causes(other_parts)
-        .now("database 0 is exported")
+        .now("everything else is exported")
         .next(format!(
             "data export --format rdb --to dump.rdb     (exports everything)\n{export} --database 0 --to FILE"
         )))
 }
 
-/// Describes the other Redis databases and the functions of a namespace, which only an RDB file can hold.
-async fn other_parts(
+/// Returns the number and the namespace of each of the databases 1 to 15 that has keys.
+async fn other_databases(
+    snapshot: &mut Snapshot<'_>,
+    namespace: &Namespace,
+) -> Result<Vec<(u32, Namespace)>, CommandError> {
+    let mut found = Vec::new();
+    for (number, database) in (0..).zip(namespace.databases()).skip(1) {
+        if snapshot.has_keys(&database).await? {
+            found.push((number, database));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns whether the namespace has functions, which only an RDB file can hold. Warns if it has users.
+async fn has_functions(
     session: &Session,
     snapshot: &mut Snapshot<'_>,
     namespace: &Namespace,
-) -> Result<Vec<String>, CommandError> {
-    let mut parts = Vec::new();
-    for (number, database) in
-        (1..DATABASES).map_while(|number| Some((number, namespace.database(number).ok()?)))
-    {
-        if snapshot.has_keys(&database).await? {
-            parts.push(format!("the keys of database {number}, which are in namespace {database}"));
-        }
-    }
+) -> Result<bool, CommandError> {
     let settings =
         if namespace.is_settings() { Vec::new() } else { snapshot.records(&namespace.settings()).await? };
     let has = |name: &str| {
@@ -197,8 +223,7 @@ async fn other_parts(
     if has(USERS) {
         session.ui.warn(&format!("the export lacks the users of {namespace}; data user list shows them"));
     }
-    parts.extend(has(LIBRARIES).then(|| "the function libraries".to_owned()));
-    Ok(parts)
+    Ok(has(LIBRARIES))
 }
 
 /// Fails if the format could not represent everything. `lost` has a line for each stream that lost pending
@@ -225,11 +250,12 @@ fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> 
 /// Encodes a record. Returns `None` if the format cannot represent it.
 fn encode_record(
     record: ExportedRecord,
+    database: u32,
     format: ExportFormat,
     redis: &mut RedisCommands,
 ) -> Result<Option<Vec<u8>>, CommandError> {
     let bytes = match format {
-        ExportFormat::Json => Ok(Some(lines::record_line(&record).into_bytes())),
+        ExportFormat::Json => Ok(Some(lines::record_line(&record, database).into_bytes())),
         ExportFormat::Redis => redis.add(record).map(Some),
         ExportFormat::Memcached => commands::memcached(&record),
         ExportFormat::Rdb | ExportFormat::RdbRedis | ExportFormat::RdbValkey => Ok(None),

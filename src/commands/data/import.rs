@@ -14,10 +14,12 @@ mod room;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
+use dkc_archive::import::{Batch, Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::Namespace;
+use dkc_base::ordering::Gather;
+use dkc_base::text::join;
 use dkc_base::units::format_size;
-use dkc_kv::quota::{Limit, Policy};
+use dkc_kv::quota::{Limit, Policy, Quotas};
 use dkc_platform::retry::Retry;
 
 use self::batches::Import;
@@ -55,8 +57,8 @@ pub struct Args {
     /// Replace a function library in dkc if the file has one with the same name
     #[arg(long)]
     with_functions: bool,
-    /// The database to read from an RDB or append-only file (default: 0). Its keys go to --namespace, so
-    /// write NS-3 there to reach database 3 of NS
+    /// Read only this database of the file. Its keys go to --namespace, so write NS-3 there to reach
+    /// database 3 of NS
     #[arg(long, value_name = "NUMBER")]
     database: Option<u64>,
 }
@@ -74,20 +76,46 @@ pub(crate) async fn run(
         let mut reader = files.reader().map_err(unchanged_error)?;
         choose_namespace(session, server, &mut files.source(&mut *reader), is_namespace_chosen).await?;
     }
-    let (total, bound) = files.check(&server.namespace).map_err(unchanged_error)?;
+    // The check assumes that the target has its databases, and tells whether that matters.
+    let all = Vec::from_iter(server.namespace.databases());
+    let mut checked = files.check(&all).map_err(unchanged_error)?;
+    let mut has_databases = false;
+    if checked.as_ref().is_some_and(|it| it.has_other_databases) {
+        has_databases = server.owns_databases(session).await?;
+        if !has_databases {
+            checked = files.check(&all[..1]).map_err(unchanged_error)?;
+        }
+    }
+    let (total, bound) = (checked.as_ref().map_or(0, |it| it.records), checked.as_ref().map(|it| &it.growth));
     files.notes.iter().for_each(|note| session.ui.warn(note));
     let mut reader = files.reader().map_err(unchanged_error)?;
     let mut source = files.source(&mut *reader);
     let origin = choose_namespace(session, server, &mut source, is_namespace_chosen).await?;
     let target = target_text(&server.namespace, origin.as_ref());
-    let may_evict = warn_of_quota(session, server)?;
-    let observed =
-        LoadTarget::observe(session, "data import", &server.cluster, vec![server.namespace.clone()]).await?;
+    if checked.is_none() && args.database.is_none() {
+        has_databases = server.owns_databases(session).await?;
+    }
+    let databases =
+        Vec::from_iter(server.namespace.databases().take(if has_databases { usize::MAX } else { 1 }));
+    if let Some((number, own)) =
+        args.database.and_then(|it| Some((it, server.namespace.database(it as u32).ok()?)))
+        && number > 0
+        && server.namespace.as_database().is_none()
+    {
+        let (target, own) = (&server.namespace, word(own.as_str()));
+        session.ui.warn(&format!(
+            "the keys go to database 0 of {target}; for its database {number}, write --namespace {own}"
+        ));
+    }
+    let evicting = warn_of_quotas(session, server, &databases)?;
+    let may_evict = !evicting.is_empty();
+    source.set_target(&databases);
+    let observed = LoadTarget::observe(session, "data import", &server.cluster, databases.clone()).await?;
     // Looking up the keys takes another pass, which is needless if they fit even as new keys, and none can
     // exist.
-    let fits = bound.as_ref().is_some_and(|bound| observed.has_room_for(bound))
-        && (args.keep_existing || server.count().await? == 0);
-    let mut room = (!fits).then(|| RoomCheck::new(observed, args.keep_existing, now_ms));
+    let fits = bound.is_some_and(|bound| observed.has_room_for(bound))
+        && (args.keep_existing || databases.len() == 1 && server.count().await? == 0);
+    let mut room = (!fits).then(|| RoomCheck::new(observed, databases.clone(), args.keep_existing, now_ms));
     if session.settings.dry_run {
         let (total, replaced) = check_room(session, server, &mut source, room).await?;
         if replaced > 0 {
@@ -115,17 +143,19 @@ pub(crate) async fn run(
         reader = files.reader().map_err(unchanged_error)?;
         source = files.source(&mut *reader);
         source.namespace().map_err(unchanged_error)?;
+        source.set_target(&databases);
     }
     // The servers stop a pipe at a full disk or a `refuse` quota, but they would evict for it.
     let pipe_room = room.filter(|room| room.target.evictable_bytes() > 0);
     // Do not mention the namespace when an export of the default namespace goes back into it.
     let is_default = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
     let place = if is_default { String::new() } else { format!(" in {target}") };
-    let before = if may_evict { evicted_count(session, server).await } else { None };
+    let before = if may_evict { evicted_count(session, server, &evicting).await } else { None };
     let stored =
         import_records(session, Import::new(server, &args, existing), &mut source, total, &place, pipe_room)
             .await;
-    let mut evicted = if may_evict { count_evictions(session, server, before).await } else { None };
+    let mut evicted =
+        if may_evict { count_evictions(session, server, &evicting, before).await } else { None };
     // The eviction's word has accepted them.
     evicted
         .take_if(|_| session.settings.confirm.as_ref().is_some_and(|word| word.contains('@')))
@@ -190,37 +220,49 @@ async fn check_room(
             return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
         }
         room.count(server, &batch).await?;
-        total += batch.len() as u64;
+        total += batch.records.len() as u64;
     }
     room.target.admit(session, &room.meter.growth()).await?;
     Ok((total, room.replaced))
 }
 
-/// Warns if the namespace has a quota. Returns whether that quota evicts keys.
-fn warn_of_quota(session: &Session, server: &Server) -> Result<bool, CommandError> {
-    let Server { cluster, namespace, .. } = server;
-    let quotas = super::namespaces::quotas(&session.inventory()?, cluster);
-    let Some(Limit { quota, .. }) = Limit::of(namespace, &quotas) else { return Ok(false) };
-    let effect = match quota.policy {
-        Policy::Lru => "keys are evicted, including those that it has now",
-        Policy::Ttl => "expiring keys are evicted, or writes are refused",
-        Policy::Refuse => "writes are refused",
-    };
-    let size = format_size(quota.bytes_max);
-    session
-        .ui
-        .warn(&format!("namespace {namespace} has a quota of {size}; if the import exceeds it, {effect}"));
-    Ok(quota.policy != Policy::Refuse)
+/// Warns of each quota that counts one of the databases. Returns the names of those that evict keys.
+fn warn_of_quotas(
+    session: &Session,
+    server: &Server,
+    databases: &[Namespace],
+) -> Result<Vec<Namespace>, CommandError> {
+    let quotas = super::namespaces::quotas(&session.inventory()?, &server.cluster);
+    let limits = databases.iter().filter_map(|database| Limit::of(database, &quotas));
+    let mut own: Quotas = limits.map(|limit| (limit.name().clone(), limit.quota)).gather();
+    for (name, quota) in &own {
+        let effect = match quota.policy {
+            Policy::Lru => "keys are evicted, including those that it has now",
+            Policy::Ttl => "expiring keys are evicted, or writes are refused",
+            Policy::Refuse => "writes are refused",
+        };
+        let size = format_size(quota.bytes_max);
+        session
+            .ui
+            .warn(&format!("namespace {name} has a quota of {size}; if the import exceeds it, {effect}"));
+    }
+    own.retain(|_, quota| quota.policy != Policy::Refuse);
+    Ok(own.into_keys().collect())
 }
 
 /// Describes the keys that were evicted since their total was `before`, if any.
-async fn count_evictions(session: &Session, server: &Server, before: Option<u64>) -> Option<String> {
-    let Server { cluster, namespace, .. } = server;
+async fn count_evictions(
+    session: &Session,
+    server: &Server,
+    evicting: &[Namespace],
+    before: Option<u64>,
+) -> Option<String> {
+    let (cluster, namespace) = (&server.cluster, join(evicting, " or "));
     let mut after = None;
     // The poll that returned `before` counts as the first attempt.
     let mut retry = Retry::times(1 + EVICTION_POLLS_MAX, EVICTION_INTERVAL);
     while retry.pause().await {
-        let earlier = std::mem::replace(&mut after, evicted_count(session, server).await);
+        let earlier = std::mem::replace(&mut after, evicted_count(session, server, evicting).await);
         if after == earlier || session.interrupt.is_requested() {
             break;
         }
@@ -247,6 +289,10 @@ async fn choose_namespace(
 ) -> Result<Option<Namespace>, CommandError> {
     let origin = source.namespace().map_err(unchanged_error)?;
     match &origin {
+        // The export of one database returns to that database.
+        Some(origin) if is_chosen && origin.number_in(&server.namespace).is_some() => {
+            server.namespace = origin.clone();
+        }
         _ if is_chosen => {}
         Some(origin) => server.namespace = session.inventory()?.serving_namespace(&server.cluster, origin),
         None if session.data_prompt.is_some() => {}
@@ -319,7 +365,9 @@ async fn import_records(
             }
         }
         // The total of a pipe is 0. Its next records may take long, and must not delay an error.
-        import.store(batch, || next = (total > 0).then(|| source.next_batch())).await?;
+        let Batch { database, records } = batch;
+        import.namespace = import.server.namespace.database(database).expect("the target has all databases");
+        import.store(records, || next = (total > 0).then(|| source.next_batch())).await?;
         progress.advance("import", import.stored, &numbers::count(import.stored, "record"));
     };
     let (stored, kept) = (import.stored, import.kept);

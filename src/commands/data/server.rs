@@ -17,6 +17,7 @@ use dkc_platform::concurrent::join_all;
 
 use super::quoted;
 use crate::errors::{Advice, CommandError, codes};
+use crate::execution::databases::has_databases;
 use crate::execution::operation;
 use crate::execution::session::Session;
 use crate::hosts::fleet::{ControlClient, HostError};
@@ -143,8 +144,12 @@ impl Server {
         let pairs = || inventory.pairs_of(&self.cluster).filter(|pair| pair.namespace == self.namespace);
         let is_memcached =
             pairs().next().is_some() && pairs().all(|pair| pair.protocol == Protocol::Memcache);
-        let numbers = 0..if is_memcached { 1 } else { DATABASES };
-        numbers.map_while(|number| self.namespace.database(number).ok()).collect()
+        self.namespace.databases().take(if is_memcached { 1 } else { DATABASES as usize }).collect()
+    }
+
+    /// Returns whether the namespace's Redis databases certainly belong to its application.
+    pub(crate) async fn owns_databases(&self, session: &Session) -> Result<bool, CommandError> {
+        Ok(has_databases(session, &self.cluster, &self.namespace, None).await? == Some(true))
     }
 
     /// Returns the number, the namespace and the size of each Redis database that has keys.
@@ -250,11 +255,10 @@ impl Server {
     }
 }
 
-/// Returns how many keys of a namespace have been evicted so far, or `None` if a server does not answer. Each
-/// server reports only the tablets that it leads.
-pub(crate) async fn evicted_count(session: &Session, server: &Server) -> Option<u64> {
-    let Server { cluster, namespace, .. } = server;
-    let inventory = &session.inventory().ok()?;
+/// Returns how many keys the quotas of these namespaces have evicted, or `None` if a server does not answer.
+/// Each server reports only the tablets that it leads.
+pub(crate) async fn evicted_count(session: &Session, server: &Server, limited: &[Namespace]) -> Option<u64> {
+    let (cluster, inventory) = (&server.cluster, &session.inventory().ok()?);
     let nodes = operation::cluster_servers("data", inventory, cluster).ok()?;
     let each = nodes.iter().map(|node| async move {
         let mut client = open(session, inventory, node).await.ok()?;
@@ -262,8 +266,10 @@ pub(crate) async fn evicted_count(session: &Session, server: &Server) -> Option<
         else {
             return None;
         };
-        let limiting = dkc_cluster::control::QuotaStatus::limiting(&status.server()?.quotas, namespace);
-        Some(limiting.map_or(0, |part| part.evicted))
+        let report = &status.server()?.quotas;
+        let parts =
+            limited.iter().filter_map(|name| dkc_cluster::control::QuotaStatus::limiting(report, name));
+        Some(parts.map(|part| part.evicted).sum::<u64>())
     });
     join_all(each).await.into_iter().sum()
 }

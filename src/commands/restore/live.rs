@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::ordering::Gather;
-use dkc_cluster::config::{DATABASES, Protocol};
 use dkc_cluster::control::{ControlReply, ExportedRecord};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -16,6 +15,7 @@ use super::Args;
 use crate::commands::backup::{DEFAULT_DIRECTORY, Source, create};
 use crate::commands::data::Server;
 use crate::errors::{CommandError, codes};
+use crate::execution::databases::has_databases;
 use crate::execution::operation::load::{check_eviction, reported_quotas};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
@@ -45,10 +45,12 @@ pub(crate) async fn run(session: &mut Session, args: &Args, moves: Moves) -> Res
         let message = "--as-namespace names a namespace that is reserved for dkc";
         return Err(CommandError::unchanged(&codes::USAGE, message));
     }
-    let (inventory, prefixes) = (session.inventory()?, &[&keys[..], &args.prefix].concat());
+    let prefixes = &[&keys[..], &args.prefix].concat();
     let whole = args.namespace.as_ref().filter(|_| args.database.is_none() && prefixes.is_empty());
-    let has_databases =
-        whole.map_or(Some(false), |name| has_databases(&inventory, cluster, name, as_namespace));
+    let has_databases = match whole {
+        Some(name) => has_databases(session, cluster, name, as_namespace.as_ref()).await?,
+        None => Some(false),
+    };
     let selection = Selection {
         namespace: args.namespace.as_ref(),
         prefixes,
@@ -120,25 +122,6 @@ pub(crate) async fn run(session: &mut Session, args: &Args, moves: Moves) -> Res
         session.ui.say(&format!("to undo it: {undo}"));
     }
     Ok(())
-}
-
-/// Returns whether `NAME-1` to `NAME-15` belong to the application of a namespace. Returns `None` if the
-/// pairs do not tell, because a guess could overwrite the keys of another application.
-fn has_databases(
-    inventory: &Inventory,
-    cluster: &ClusterName,
-    namespace: &Namespace,
-    as_namespace: &Option<Namespace>,
-) -> Option<bool> {
-    let own = inventory.serving_namespace(cluster, namespace);
-    let pairs = || inventory.pairs_of(cluster);
-    let is_redis =
-        pairs().filter(|pair| pair.namespace == own).map(|pair| pair.protocol == Protocol::Redis).max()?;
-    let is_alone = |first: &Namespace| {
-        first.database(DATABASES - 1).is_ok()
-            && pairs().all(|pair| pair.namespace.number_in(first).is_none_or(|it| it == 0))
-    };
-    (!is_redis || as_namespace.iter().chain([&own, namespace]).all(is_alone)).then_some(is_redis)
 }
 
 /// Looks up every selected key in the cluster, and corrects the number of records in `wanted`.

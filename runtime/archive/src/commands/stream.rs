@@ -73,6 +73,13 @@ impl RedisCommands {
         Ok(out)
     }
 
+    /// Returns the commands that end the present database and select another one.
+    pub fn select(&mut self, database: u32) -> Result<Vec<u8>, BadBase64> {
+        let number = database.to_string();
+        let select = format!("*2\r\n$6\r\nSELECT\r\n${}\r\n{number}\r\n", number.len());
+        Ok([self.finish()?, select.into_bytes()].concat())
+    }
+
     /// Returns the commands of the stream that is still held.
     pub fn finish(&mut self) -> Result<Vec<u8>, BadBase64> {
         let Some(stream) = self.stream.take() else { return Ok(Vec::new()) };

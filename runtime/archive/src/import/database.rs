@@ -266,7 +266,8 @@ mod tests {
         let mut assembler = KeyAssembler::default();
         for record in LIMITS.records(saved).unwrap().into_iter().flat_map(|record| record.in_pieces(100_000))
         {
-            let record: ExportedRecord = serde_json::from_str(&crate::lines::record_line(&record)).unwrap();
+            let record: ExportedRecord =
+                serde_json::from_str(&crate::lines::record_line(&record, 0)).unwrap();
             assert_eq!(assembler.add(&record), Ok(None));
         }
         assembler.finish().unwrap()

@@ -25,6 +25,12 @@ enum Position {
     InsideArray,
 }
 
+pub(crate) struct JsonRecord {
+    pub line: u64,
+    pub database: u64,
+    pub record: ExportedRecord,
+}
+
 pub(crate) struct JsonRecords<'r> {
     from: &'r mut dyn BufRead,
     /// The line of the next unread byte.
@@ -63,15 +69,20 @@ impl<'r> JsonRecords<'r> {
             .collect()
     }
 
-    /// Returns the next record with its line number, or `None` at the end of a complete file.
-    pub(crate) fn next(&mut self) -> Result<Option<(u64, ExportedRecord)>, String> {
+    /// Returns whether the header says that the file has only one namespace.
+    pub(crate) fn lacks_databases(&self) -> bool {
+        self.lines.header().is_some_and(|header| !header.has_databases())
+    }
+
+    /// Returns the next record, or `None` at the end of a complete file.
+    pub(crate) fn next(&mut self) -> Result<Option<JsonRecord>, String> {
         if self.peeked.is_none()
             && self.skip_to_object()?
             && let Some(record) = self.plain_record()
         {
             self.lines.check_open(self.line)?;
             self.lines.count_record();
-            return Ok(Some((self.line, record)));
+            return Ok(Some(JsonRecord { line: self.line, database: 0, record }));
         }
         while let Some((line, mut fields)) = self.object()? {
             let in_line = |reason: String| format!("line {line}: {reason}");
@@ -83,6 +94,9 @@ impl<'r> JsonRecords<'r> {
                     .take_end(line, json_record::integer(&end["records"], "records").map_err(in_line)?)?;
             } else {
                 self.lines.count_record();
+                let named = fields.remove("database").filter(|number| !number.is_null());
+                let database = named.map_or(Ok(0), |number| json_record::integer(&number, "database"));
+                let database = database.map_err(in_line)?;
                 let record = json_record::take_record(&mut fields).map_err(in_line)?;
                 for field in fields.into_keys() {
                     if self.ignored.len() < IGNORED_FIELDS_MAX {
@@ -90,7 +104,7 @@ impl<'r> JsonRecords<'r> {
                     }
                 }
                 if let Some(record) = record {
-                    return Ok(Some((line, record)));
+                    return Ok(Some(JsonRecord { line, database, record }));
                 }
             }
         }

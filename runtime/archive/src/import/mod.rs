@@ -16,7 +16,7 @@ mod source;
 pub(crate) mod step;
 
 pub use saved::ImportLimits;
-pub use source::{Files, Source};
+pub use source::{Batch, Checked, Files, Source};
 
 /// The reason why an input cannot be imported. `name` is its path, or "standard input".
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +31,6 @@ pub enum ImportError {
     #[error("{name} cannot be imported")]
     Refused { name: String, why: String },
     /// A database was selected in a format that has none.
-    #[error("--database is for RDB files and append-only files, and this is neither")]
+    #[error("--database is for files with several databases, and this export has one")]
     NoDatabases,
 }

@@ -22,7 +22,7 @@ pub(crate) const UNSUPPORTED_TYPE: &str = "of a module's type or of the array ty
 /// The settings that decide which keys are imported.
 #[derive(Debug, Clone, Copy)]
 pub struct ImportLimits {
-    /// `None` imports database 0 and reports the keys of all others as left out.
+    /// The only database to import. `None` imports each database that the target has, and reports the others.
     pub database: Option<u64>,
     pub value_max_bytes: usize,
     /// The time at which the import began, in Unix milliseconds.
@@ -78,11 +78,18 @@ pub(crate) struct Converter {
     /// The skipped databases, where [`DATABASES`] stands for all higher numbers. It is empty if the operator
     /// has selected one.
     pub other_databases: BTreeSet<u64>,
+    /// Whether the target has the databases 1 to 15, so that their keys are not left out.
+    pub has_databases: bool,
 }
 
 impl Converter {
     pub(crate) fn new(limits: ImportLimits) -> Converter {
-        Converter { limits, left_out: BTreeMap::new(), other_databases: BTreeSet::new() }
+        Converter {
+            limits,
+            left_out: BTreeMap::new(),
+            other_databases: BTreeSet::new(),
+            has_databases: false,
+        }
     }
 
     /// Returns the records of a key, or none if the key is left out.
@@ -104,7 +111,15 @@ impl Converter {
         }
     }
 
-    fn is_wanted(&mut self, database: u64, key: &[u8]) -> bool {
+    /// Returns the target's database for a wanted key.
+    pub(crate) fn target_of(&self, database: u64) -> u32 {
+        if self.limits.database.is_some() { 0 } else { database as u32 }
+    }
+
+    pub(crate) fn is_wanted(&mut self, database: u64, key: &[u8]) -> bool {
+        if self.has_databases && self.limits.database.is_none() && database < DATABASES.into() {
+            return true;
+        }
         if self.limits.database.is_none() && database != 0 {
             self.note(key, format!("in database {database} (--database {database} imports it)"));
             self.other_databases.insert(database.min(DATABASES.into()));

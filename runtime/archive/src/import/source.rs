@@ -11,13 +11,33 @@ use dkc_kv::rdb::file::{Purpose, SaveFile};
 
 use super::aof::Commands;
 use super::input::{Format, Input, invalid};
-use super::json::JsonRecords;
+use super::json::{JsonRecord, JsonRecords};
 use super::replay::{Replay, ReplayedKey};
 use super::saved::{Converter, ImportLimits};
 use super::{ImportError, manifest};
 use crate::batches::BATCH_BYTES;
 use crate::growth::add_as_new;
 use crate::libraries::Libraries;
+
+/// What a valid file would add.
+#[derive(Default)]
+pub struct Checked {
+    pub records: u64,
+    /// The growth if all keys are new.
+    pub growth: Growth,
+    /// Whether any record goes to another database than 0.
+    pub has_other_databases: bool,
+}
+
+/// The records of one request.
+pub struct Batch {
+    /// The number of the target's database.
+    pub database: u32,
+    pub records: Vec<ExportedRecord>,
+}
+
+/// A record with the number of the target's database.
+type Numbered = (u32, ExportedRecord);
 
 /// One file or pipe, or the files that a manifest lists.
 pub struct Files {
@@ -53,9 +73,6 @@ impl Files {
 
     fn from_input(input: Input, limits: ImportLimits) -> Result<Files, ImportError> {
         let format = input.format;
-        if format == Format::Json && limits.database.is_some() {
-            return Err(ImportError::NoDatabases);
-        }
         let mut inputs = vec![input];
         let replay = match format {
             Format::Commands | Format::Snapshot(Purpose::Preamble) => Some(Replay::run(&mut inputs, limits)?),
@@ -70,31 +87,31 @@ impl Files {
         self.inputs[0].is_file()
     }
 
-    /// Validates the input. Returns the number of records, and the growth of `namespace` if all keys are new.
-    /// A pipe cannot be read twice, so it is skipped.
-    pub fn check(&mut self, namespace: &Namespace) -> Result<(u64, Option<Growth>), ImportError> {
-        let (mut total, mut growth) = (0, None);
-        if self.is_file() {
-            let mut reader = self.reader()?;
-            let mut source = self.source(&mut *reader);
-            let growth = growth.insert(Growth::default());
-            let counted =
-                std::iter::from_fn(|| source.next_record().transpose()).try_fold(0, |count, record| {
-                    add_as_new(growth, namespace, &record?, self.limits.now_ms);
-                    Ok::<u64, ImportError>(count + 1)
-                });
-            let has_commands = source.has_commands;
-            drop(source);
-            // Redis also appends commands to a snapshot that was copied into the place of its append-only
-            // file.
-            if has_commands {
-                self.replay = Some(Replay::run(&mut self.inputs, self.limits)?);
-                self.is_incomplete = false;
-                return self.check(namespace);
-            }
-            total = counted?;
+    /// Validates the input for an import into these databases, of which there is at least one. Returns `None`
+    /// for a pipe, which cannot be read twice.
+    pub fn check(&mut self, databases: &[Namespace]) -> Result<Option<Checked>, ImportError> {
+        if !self.is_file() {
+            return Ok(None);
         }
-        Ok((total, growth))
+        let (mut reader, mut checked) = (self.reader()?, Checked::default());
+        let mut source = self.source(&mut *reader);
+        source.set_target(databases);
+        let counted = std::iter::from_fn(|| source.next_record().transpose()).try_for_each(|next| {
+            let (database, record) = next?;
+            add_as_new(&mut checked.growth, &databases[database as usize], &record, self.limits.now_ms);
+            checked.records += 1;
+            checked.has_other_databases |= database > 0;
+            Ok::<(), ImportError>(())
+        });
+        let has_commands = source.has_commands;
+        drop(source);
+        // Redis also appends commands to a snapshot that was copied into the place of its append-only file.
+        if has_commands {
+            self.replay = Some(Replay::run(&mut self.inputs, self.limits)?);
+            self.is_incomplete = false;
+            return self.check(databases);
+        }
+        counted.map(|()| Some(checked))
     }
 
     /// Describes the incomplete end of an append-only file, after a check. A crash leaves one, and so does an
@@ -122,6 +139,7 @@ impl Files {
             replayed: Box::new(self.replay.iter().flat_map(Replay::keys)),
             converter: Converter::new(self.limits),
             pieces: Default::default(),
+            database_of_pieces: 0,
             libraries: self.replay.as_ref().map(|replay| replay.libraries.clone()).unwrap_or_default(),
             has_commands: false,
             held: None,
@@ -140,20 +158,26 @@ pub struct Source<'r> {
     converter: Converter,
     /// Records that were read and not returned yet.
     pieces: std::vec::IntoIter<ExportedRecord>,
+    database_of_pieces: u32,
     libraries: Libraries,
     /// True if the snapshot is followed by commands that were not replayed.
     has_commands: bool,
     /// The result that ended the previous batch.
-    held: Option<Result<Option<ExportedRecord>, ImportError>>,
+    held: Option<Result<Option<Numbered>, ImportError>>,
     /// The number of records so far whose expiry time has passed.
     pub expired: u64,
 }
 
 impl Source<'_> {
-    /// Returns the namespace that an export names in its header. Call this before [`Source::next_record`].
+    /// Returns the namespace that an export names in its header. Call this before [`Source::next_batch`].
     pub fn namespace(&mut self) -> Result<Option<Namespace>, ImportError> {
         let Some(json) = &mut self.json else { return Ok(None) };
         json.namespace().map_err(|reason| invalid(&self.files.inputs[0].name, reason))
+    }
+
+    /// Names the target's databases. Unless it has all of them, only one database of the file is imported.
+    pub fn set_target(&mut self, databases: &[Namespace]) {
+        self.converter.has_databases = databases.len() == DATABASES as usize;
     }
 
     /// Reads and counts all remaining records.
@@ -163,54 +187,75 @@ impl Source<'_> {
     }
 
     /// Returns the next record, or `None` at the end of a valid file.
-    pub(crate) fn next_record(&mut self) -> Result<Option<ExportedRecord>, ImportError> {
+    fn next_record(&mut self) -> Result<Option<Numbered>, ImportError> {
         let Files { inputs, limits, .. } = self.files;
-        let name = &inputs[0].name;
-        let record = match &mut self.json {
-            None => self.next_redis_record().map_err(|why| invalid(name, why))?,
-            Some(json) => {
-                let Some((line, record)) = json.next().map_err(|why| invalid(name, why))? else {
-                    return Ok(None);
-                };
-                if let Some(why) = limits.refusal(&record) {
-                    let why = format!("line {line}: a key {why}");
-                    return Err(ImportError::Refused { name: name.clone(), why });
-                }
-                Some(record)
-            }
+        let next = match self.json {
+            None => self.next_redis_record().map_err(|why| invalid(&inputs[0].name, why))?,
+            Some(_) => self.next_json_record()?,
         };
-        let expires_at_ms = record.as_ref().and_then(|record| record.expires_at_ms);
+        let expires_at_ms = next.as_ref().and_then(|(_, record)| record.expires_at_ms);
         self.expired += u64::from(expires_at_ms.is_some_and(|at_ms| at_ms <= limits.now_ms));
-        Ok(record)
+        Ok(next)
     }
 
     /// Returns the records for the next request, or `None` at the end of a valid file. The records before an
     /// invalid one are returned before its error.
-    pub fn next_batch(&mut self) -> Result<Option<Vec<ExportedRecord>>, ImportError> {
-        let Some(first) = self.held.take().unwrap_or_else(|| self.next_record())? else { return Ok(None) };
-        let (mut bytes, mut batch) = (first.size_bytes(), vec![first]);
-        while self.held.is_none() && batch.len() < BULK_IMPORT_RECORDS && bytes < BATCH_BYTES {
+    pub fn next_batch(&mut self) -> Result<Option<Batch>, ImportError> {
+        let Some((database, first)) = self.held.take().unwrap_or_else(|| self.next_record())? else {
+            return Ok(None);
+        };
+        let (mut bytes, mut records) = (first.size_bytes(), vec![first]);
+        while self.held.is_none() && records.len() < BULK_IMPORT_RECORDS && bytes < BATCH_BYTES {
             match self.next_record() {
                 // A continuation starts a new batch, because it may be sent only once its key was stored.
-                Ok(Some(record)) if !record.continues => {
+                Ok(Some((number, record))) if number == database && !record.continues => {
                     bytes += record.size_bytes();
-                    batch.push(record);
+                    records.push(record);
                 }
                 other => self.held = Some(other),
             }
         }
-        Ok(Some(batch))
+        Ok(Some(Batch { database, records }))
     }
 
-    fn next_redis_record(&mut self) -> Result<Option<ExportedRecord>, String> {
+    fn next_json_record(&mut self) -> Result<Option<Numbered>, ImportError> {
+        let (Files { inputs, limits, .. }, Some(json)) = (self.files, &mut self.json) else {
+            return Ok(None);
+        };
+        let name = &inputs[0].name;
+        while let Some(JsonRecord { line, database, record }) =
+            json.next().map_err(|why| invalid(name, why))?
+        {
+            if limits.database.is_some() && json.lacks_databases() {
+                return Err(ImportError::NoDatabases);
+            }
+            let is_usual = database == 0 && limits.database.is_none();
+            if !is_usual && !self.converter.is_wanted(database, &record.key.to_bytes().unwrap_or_default()) {
+                continue;
+            }
+            if let Some(why) = limits.refusal(&record) {
+                return Err(ImportError::Refused {
+                    name: name.clone(),
+                    why: format!("line {line}: a key {why}"),
+                });
+            }
+            return Ok(Some((self.converter.target_of(database), record)));
+        }
+        Ok(None)
+    }
+
+    fn next_redis_record(&mut self) -> Result<Option<Numbered>, String> {
         while self.pieces.as_slice().is_empty() {
             let Some(key) = self.next_key()? else { break };
             match key {
-                Ok(saved) => self.pieces = self.converter.records(saved).into_iter(),
+                Ok(saved) => {
+                    self.database_of_pieces = self.converter.target_of(saved.database);
+                    self.pieces = self.converter.records(saved).into_iter();
+                }
                 Err((database, key, reason)) => self.converter.lose(database, &key, reason),
             }
         }
-        Ok(self.pieces.next())
+        Ok(self.pieces.next().map(|record| (self.database_of_pieces, record)))
     }
 
     fn next_key(&mut self) -> Result<Option<ReplayedKey>, String> {

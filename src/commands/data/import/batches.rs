@@ -14,6 +14,8 @@ pub(super) struct Import<'s> {
     pub server: &'s mut Server,
     pub args: &'s Args,
     pub existing: Existing,
+    /// The namespace of the present batch, which is a database of the server's.
+    pub namespace: Namespace,
     guard: Option<ImportGuard>,
     /// The last record's key already existed and was kept, so its continuation records are skipped.
     is_kept: bool,
@@ -26,6 +28,7 @@ pub(super) struct Import<'s> {
 impl<'s> Import<'s> {
     pub(crate) fn new(server: &'s mut Server, args: &'s Args, existing: Existing) -> Import<'s> {
         Import {
+            namespace: server.namespace.clone(),
             server,
             args,
             existing,
@@ -72,7 +75,7 @@ impl<'s> Import<'s> {
     }
 
     fn hash(&self, key: &Blob) -> u64 {
-        self.own_keys.hasher().hash_one(key.to_bytes().unwrap_or_default())
+        self.own_keys.hasher().hash_one((self.namespace.as_str(), key.to_bytes().unwrap_or_default()))
     }
 
     async fn send(
@@ -83,12 +86,8 @@ impl<'s> Import<'s> {
     ) -> Result<(), CommandError> {
         let (stored, count, last) =
             (self.stored, records.len(), records.last().map(|record| record.key.clone()));
-        let request = ControlRequest::guarded_import(
-            self.server.namespace.clone(),
-            records,
-            !replaces,
-            self.guard.take(),
-        );
+        let request =
+            ControlRequest::guarded_import(self.namespace.clone(), records, !replaces, self.guard.take());
         let kept = match self.server.request_while(&request, BATCH_TIMEOUT, meanwhile).await {
             Ok(ControlReply::Imported { kept }) => kept,
             Ok(ControlReply::ImportedGuarded { kept, guard }) => {

@@ -1,8 +1,10 @@
 //! Checks that the records of an import fit the quota and the disks.
 
 use dkc_archive::growth::GrowthMeter;
+use dkc_archive::import::Batch;
 use dkc_archive::live::{size_in, size_request};
-use dkc_cluster::control::{ControlReply, ExportedRecord, IMPORT_RECORDS};
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{ControlReply, IMPORT_RECORDS};
 
 use super::BATCH_TIMEOUT;
 use crate::commands::data::Server;
@@ -13,6 +15,8 @@ use crate::execution::session::Session;
 /// The cluster before the import, and the growth by the records that were counted so far.
 pub(super) struct RoomCheck {
     pub target: LoadTarget,
+    /// The namespace of each database of the target.
+    databases: Vec<Namespace>,
     pub meter: GrowthMeter,
     keeps_existing: bool,
     /// The present keys that the records replace.
@@ -20,18 +24,26 @@ pub(super) struct RoomCheck {
 }
 
 impl RoomCheck {
-    pub(super) fn new(target: LoadTarget, keeps_existing: bool, now_ms: u64) -> RoomCheck {
-        RoomCheck { target, meter: GrowthMeter::new(keeps_existing, now_ms), keeps_existing, replaced: 0 }
+    pub(super) fn new(
+        target: LoadTarget,
+        databases: Vec<Namespace>,
+        keeps_existing: bool,
+        now_ms: u64,
+    ) -> RoomCheck {
+        RoomCheck {
+            target,
+            databases,
+            meter: GrowthMeter::new(keeps_existing, now_ms),
+            keeps_existing,
+            replaced: 0,
+        }
     }
 
     /// Counts records that are not stored yet, less the values that they replace.
-    pub(super) async fn count(
-        &mut self,
-        server: &mut Server,
-        batch: &[ExportedRecord],
-    ) -> Result<(), CommandError> {
-        for records in batch.chunks(IMPORT_RECORDS) {
-            let request = size_request(&server.namespace, records.iter().map(|record| &record.key));
+    pub(super) async fn count(&mut self, server: &mut Server, batch: &Batch) -> Result<(), CommandError> {
+        let namespace = &self.databases[batch.database as usize];
+        for records in batch.records.chunks(IMPORT_RECORDS) {
+            let request = size_request(namespace, records.iter().map(|record| &record.key));
             let replies = match server.request_control(&request, BATCH_TIMEOUT).await {
                 Ok(ControlReply::Executed(replies)) => replies,
                 Ok(_) => return Err(CommandError::bug("unexpected reply to a lookup of keys")),
@@ -43,7 +55,7 @@ impl RoomCheck {
             for record in records {
                 let present_bytes = sizes.next().unwrap_or(0);
                 self.replaced += u64::from(present_bytes > 0 && !record.continues && !self.keeps_existing);
-                self.meter.add(&server.namespace, record, present_bytes);
+                self.meter.add(namespace, record, present_bytes);
             }
         }
         Ok(())
@@ -54,7 +66,7 @@ impl RoomCheck {
         &mut self,
         session: &mut Session,
         server: &mut Server,
-        batch: &[ExportedRecord],
+        batch: &Batch,
     ) -> Result<bool, CommandError> {
         self.count(server, batch).await?;
         let growth = self.meter.growth();
