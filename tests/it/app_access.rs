@@ -164,6 +164,12 @@ fn clients_keep_connecting_through_a_new_authority_and_a_renewal_of_their_own_ce
     assert!(trusts(own, &first) && !trusts(own, &old));
     let (_, second) = renew();
     wait_for("the renewed certificate", LIMIT, || trusts(own, &second).then_some(()));
+    saved(&loopback, "own.pem", "half written");
+    let reports_it = || loopback.dkc("status").stderr.contains(&format!("renew {file}")).then_some(());
+    wait_for("status to report the file", LIMIT, reports_it);
+    let (_, second) = renew();
+    wait_for("the repaired certificate", LIMIT, || trusts(own, &second).then_some(()));
+    assert_eq!(reports_it(), None);
 
     loopback.ok("tls rotate -n c0 --ca --prepare --yes");
     let both = authorities();

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_cluster::config::PairCertificate;
+use dkc_cluster::control::OwnCertificateState;
 use dkc_platform::clock;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use tokio::time::Instant;
@@ -30,6 +31,7 @@ pub struct OwnCertificate {
 struct State {
     read_at: Option<Instant>,
     acceptor: Option<TlsAcceptor>,
+    until_s: Option<i64>,
     /// The problem that was logged last.
     problem: Option<String>,
 }
@@ -47,11 +49,23 @@ impl OwnCertificate {
 
     /// Returns `None` if the files have never been valid.
     pub fn acceptor(&self) -> Option<TlsAcceptor> {
+        self.fresh_state().acceptor.clone()
+    }
+
+    /// Returns the expiry of the certificate in use, and why its files cannot be used, for `status`.
+    pub fn report(&self) -> OwnCertificateState {
+        let state = self.fresh_state();
+        OwnCertificateState { until_s: state.until_s, problem: state.problem.clone() }
+    }
+
+    fn fresh_state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         if state.read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL) {
             state.read_at = Some(Instant::now());
             match load(&self.files) {
-                Ok(acceptor) => (state.acceptor, state.problem) = (Some(acceptor), None),
+                Ok((acceptor, until_s)) => {
+                    (state.acceptor, state.until_s, state.problem) = (Some(acceptor), Some(until_s), None);
+                }
                 Err(problem) if state.problem.as_ref() == Some(&problem) => {}
                 Err(problem) => {
                     tracing::error!(problem, "cannot load the certificate of a pair");
@@ -59,11 +73,12 @@ impl OwnCertificate {
                 }
             }
         }
-        state.acceptor.clone()
+        state
     }
 }
 
-fn load(PairCertificate { cert_file, key_file }: &PairCertificate) -> Result<TlsAcceptor, String> {
+/// Also returns the end of the certificate's validity.
+fn load(PairCertificate { cert_file, key_file }: &PairCertificate) -> Result<(TlsAcceptor, i64), String> {
     let key_file = key_file.as_ref().unwrap_or(cert_file);
     let read = |path: &String| std::fs::read(path).map_err(|error| format!("cannot read {path}: {error}"));
     let chain = certificates(&read(cert_file)?).map_err(|reason| format!("{cert_file}: {reason}"))?;
@@ -76,7 +91,7 @@ fn load(PairCertificate { cert_file, key_file }: &PairCertificate) -> Result<Tls
     }
     let config = anonymous_config(None, chain.clone(), key)
         .map_err(|error| format!("the key in {key_file} does not fit {cert_file}: {error}"))?;
-    Ok(Arc::new(config).into())
+    Ok((Arc::new(config).into(), until.timestamp()))
 }
 
 #[cfg(test)]

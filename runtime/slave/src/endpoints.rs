@@ -70,6 +70,7 @@ pub(super) struct Endpoint {
     pub twin_pairs: Arc<TwinPairs>,
     pub activity: Arc<PairActivity>,
     pub emulation: Arc<PairEmulation>,
+    pub own_certificate: Option<Arc<OwnCertificate>>,
     pub socket: Arc<Socket>,
     /// The socket on which the pair acts as a second Sentinel (see `second_sentinel.rs`).
     pub second_socket: Option<Arc<Socket>>,
@@ -158,17 +159,17 @@ fn listen<P: Protocol<Statistics: Default>>(
         handover: shared.handover.clone(),
     });
     register(&service);
+    let own_certificate = pair.certificate.as_deref().cloned().map(OwnCertificate::new).map(Arc::new);
     let listener = Listener {
         protocol: pair.protocol,
         socket: socket.clone(),
         second_socket: second_socket.clone(),
         tls: uses_tls(pair).then(|| {
-            let own = pair.certificate.as_deref().cloned().map(OwnCertificate::new);
             Arc::new(PairTls {
                 tls: shared.tls.clone(),
                 in_use: shared.in_use.clone(),
                 pair: pair.clone(),
-                own,
+                own: own_certificate.clone(),
             })
         }),
         service,
@@ -184,6 +185,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         twin_pairs,
         activity,
         emulation,
+        own_certificate,
         socket,
         second_socket,
         stop,

@@ -48,6 +48,7 @@ impl Handler for Slave {
                     unreadable_host_facts: dkc_platform::host::unreadable(),
                     refusals: self.shared.traffic.refusals.by_reason(),
                     old_password_connections: self.pairs.old_password_use().0,
+                    own_certificates: self.pairs.own_certificates(),
                     backup_findings: self.backup_service.findings().await.map(Box::new),
                     ..Figures::default()
                 })),

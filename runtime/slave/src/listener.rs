@@ -69,7 +69,7 @@ pub(super) struct PairTls {
     pub tls: Arc<Tls>,
     pub in_use: ActiveConfig,
     pub pair: Pair,
-    pub own: Option<OwnCertificate>,
+    pub own: Option<Arc<OwnCertificate>>,
 }
 
 impl PairTls {

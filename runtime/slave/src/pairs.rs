@@ -10,7 +10,7 @@
 //! list differs, or if its passwords change and one of them stays valid, as in a rotation (see
 //! `credentials.rs`). A pair that is renamed to the twin of its namespace also stays open.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ use std::time::Duration;
 use dkc_base::ids::{Namespace, SlaveId};
 use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::control::crossings::PairCrossings;
-use dkc_cluster::control::{Activity, UpstreamStatus};
+use dkc_cluster::control::{Activity, OwnCertificateState, UpstreamStatus};
 use dkc_platform::concurrent::join_all;
 use futures::future::{BoxFuture, Shared as SharedFuture};
 use parking_lot::Mutex;
@@ -290,6 +290,14 @@ impl Pairs {
         let connections =
             open.iter().map(|endpoint| endpoint.credentials.connections_with(&old) as u64).sum();
         (connections, open.iter().map(|endpoint| endpoint.credentials.old_logins()).sum())
+    }
+
+    pub(crate) fn own_certificates(&self) -> BTreeMap<String, OwnCertificateState> {
+        let of =
+            |endpoint: &Endpoint| Some((endpoint.pair.listen.clone(), endpoint.own_certificate.clone()?));
+        // The reports read files, so they do not hold the lock.
+        let all = Vec::from_iter(self.state.lock().open.iter().filter_map(of));
+        all.into_iter().map(|(listen, certificate)| (listen, certificate.report())).collect()
     }
 
     pub(crate) fn upstreams(&self) -> Vec<UpstreamStatus> {

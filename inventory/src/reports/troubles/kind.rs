@@ -59,7 +59,7 @@ kinds! {
     WrongDirectory "wrong_directory": "A node is not in the directory that the inventory names.",
     WrongAddress "wrong_address": "A server listens on another address than the registered one.",
     ChangedConfiguration "changed_configuration": "A node's `node.yaml` is missing, or was changed by hand.",
-    Certificate "certificate": "A node's certificate is missing, has expired, or is not being renewed.",
+    Certificate "certificate": "The certificate of a node or pair is missing, has expired, or is not being renewed.",
     TokenExpires "token_expires": "A reusable token, or the link with a partner cluster, expires soon.",
     WrongProgram "wrong_program": "A server's program could not read its data at the next start.",
     MixedReleases "mixed_releases": "The servers run different releases.",

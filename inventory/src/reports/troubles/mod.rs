@@ -19,6 +19,7 @@ mod node;
 mod old_cluster;
 mod one_slot;
 mod out_of_date;
+mod own_certificates;
 mod problem;
 mod quotas;
 mod refusals;
@@ -163,6 +164,7 @@ pub fn problems_of(
     for id in inventory.slaves_of(cluster) {
         found.extend(slave::slave(&context, id));
         found.extend(refusals::refusals(&context, id));
+        found.extend(own_certificates::own_certificates(&context, id));
         found.extend(backup_node::backup_node(&context, id));
     }
     found.extend(old_cluster::returned_servers(&context));

@@ -42,6 +42,19 @@ pub struct Figures {
     pub refusals: BTreeMap<String, Refusals>,
     /// The number of a slave's connections that have logged in with the old password of any pair.
     pub old_password_connections: u64,
+    /// The operator's own certificates on a slave, by the address of their pair.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub own_certificates: BTreeMap<String, OwnCertificateState>,
+}
+
+/// The state of a certificate that the operator has given to a pair.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OwnCertificateState {
+    /// The expiry of the certificate in use, in seconds since the Unix epoch. `None` if there is none.
+    pub until_s: Option<i64>,
+    /// The reason why its files cannot be used now.
+    pub problem: Option<String>,
 }
 
 /// The refusals for one reason since a slave has started.

@@ -56,7 +56,7 @@ use crossings::{OversizedCall, PairCrossings};
 pub use data::DataRequest;
 pub use exported::{ExportedContent, ExportedRecord, is_inside_collection};
 pub use feed::FeedHistoryId;
-pub use figures::{Figures, Refusals};
+pub use figures::{Figures, OwnCertificateState, Refusals};
 pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 pub use import::ImportGuard;
