@@ -118,7 +118,7 @@ pub(crate) async fn prepare(
     let joining: Vec<_> = request.come.iter().map(|number| NodeName::Server(name.clone(), *number)).collect();
     plan.verify_if_empty((&inventory, &observed), &joining, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused(verb))?;
-    plan.impact.extend(edited.lines.iter().cloned());
+    plan.impact.extend(edited.messages());
     Ok(PreparedChange { plan, reshape, inventory, observed, joining: addresses, edited })
 }
 

@@ -290,7 +290,7 @@ pub(crate) async fn carry_out(
     let saved = start::revocations_to_restore(session, inventory, name)?;
     let mut plan =
         planning::launch(inventory, &observed, &launch, growth, &saved).map_err(operation::refused(verb))?;
-    plan.impact.extend(edited.lines.iter().cloned());
+    plan.impact.extend(edited.messages());
     plan.impact.extend(notes);
     let record = InventoryChanges {
         first: Some(edited),

@@ -339,7 +339,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
     let saved = start::revocations_to_restore(session, &inventory, &standby)?;
     let mut plan = planning::create_standby(&inventory, &observed, &request, &saved)
         .map_err(operation::refused("standby"))?;
-    plan.impact.extend(edited.iter().flat_map(|edited| edited.lines.clone()));
+    plan.impact.extend(edited.iter().flat_map(edit::EditOutcome::messages));
     let founded = Vec::from_iter(edited.is_some().then(|| standby.clone()));
     let changes = InventoryChanges { first: edited, founded, ..InventoryChanges::of_plan(&plan) };
     if !session.settings.dry_run

@@ -175,6 +175,13 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     }
     let (cluster, inventory, observed) = observe_cluster(session, &args.of, "token issue").await?;
     check_applications(&inventory, &observed, &cluster, &args.namespace)?;
+    let names_owner =
+        |name: &&Namespace| name.as_database().is_some_and(|(first, _)| namespaces.contains(&first));
+    let earlier = enrolled::granted(&inventory, &observed, &cluster);
+    let is_renewal = |name: &&Namespace| earlier.iter().any(|names| names.first() == Some(name));
+    for name in args.namespace.iter().filter(|name| !names_owner(name) && !is_renewal(name)) {
+        dkc_inventory::edit::check_not_evicted(&inventory, &cluster, name)?;
+    }
     if let [only] = &args.namespace[..]
         && !args.no_databases
         && *only != Namespace::default()

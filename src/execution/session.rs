@@ -151,7 +151,7 @@ impl Session {
         if edited.is_changed && !self.settings.dry_run {
             locked.save(&edited.inventory)?;
         }
-        edited.lines.iter().for_each(|line| self.ui.say(line));
+        edited.messages().iter().for_each(|line| self.ui.say(line));
         self.ui.offer_forms(|| edited.next_commands());
         if !edited.is_changed && edited.lines.is_empty() && !self.settings.dry_run {
             self.ui.say("already up to date");

@@ -60,6 +60,7 @@ pub(crate) use pair::{
 };
 pub(crate) use parameters::check_parameters;
 pub(crate) use quotas::MisnamedQuota;
+pub use quotas::check_not_evicted;
 pub use record::{forget_deployed, keep_recorded, record_deployed, record_founded};
 pub use recover::{RecoverCluster, recover_cluster};
 pub use server::{add_members, remove_members};
@@ -88,14 +89,14 @@ pub struct EditOutcome {
     pub inventory: Inventory,
     /// Whether the edit changed anything. It is `false` if the request was already fulfilled.
     pub is_changed: bool,
-    /// Messages for the operator: side effects and next steps.
+    /// The side effects and next steps that the edits have reported. See [`EditOutcome::messages`].
     pub lines: Vec<String>,
 }
 
 impl EditOutcome {
     /// Increments the generation if something changed. Every edit returns through this function, so no
     /// edit brings back the old name of a namespace.
-    pub(crate) fn from(before: &Inventory, mut after: Inventory, mut lines: Vec<String>) -> EditOutcome {
+    pub(crate) fn from(before: &Inventory, mut after: Inventory, lines: Vec<String>) -> EditOutcome {
         if *before != after {
             after.follow_moves();
         }
@@ -103,9 +104,16 @@ impl EditOutcome {
         if is_changed {
             after.generation = before.generation.next();
         }
-        quotas::update_notes(before, &after, &mut lines);
-        quotas::note_evicted_pairs(before, &after, &mut lines);
         EditOutcome { before: before.clone(), inventory: after, is_changed, lines }
+    }
+
+    /// Returns what the operator should read: the lines, and notes on quotas that miss or evict keys. The
+    /// notes compare only the two inventories, so they never describe a state in between.
+    pub fn messages(&self) -> Vec<String> {
+        let mut all = self.lines.clone();
+        quotas::note_misnamed(&self.before, &self.inventory, &mut all);
+        quotas::note_evicted_pairs(&self.before, &self.inventory, &mut all);
+        all
     }
 
     /// Combines this edit with `next`, which was applied to its result. Together they count as one

@@ -10,7 +10,7 @@ use dkc_cluster::config::{
 };
 
 use super::next_command::NextCommand;
-use super::{Change, EditError, EditOutcome, check_listen, known_slave};
+use super::{Change, EditError, EditOutcome, check_listen, check_not_evicted, known_slave};
 use crate::wanted::model::{Inventory, Slave};
 use crate::wanted::protection::is_protected;
 use crate::wanted::siblings::{adopt_password, share_password, siblings};
@@ -135,6 +135,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     if !request.may_be_open {
         check_protection(inventory, &slave.cluster, &pair)?;
     }
+    check_not_evicted(inventory, &slave.cluster, &pair.namespace)?;
     let shared_with = adopt_password(inventory, &slave.cluster, request.id, &mut pair);
     let (mut after, mut lines) = (inventory.clone(), deploy_note(slave, request.id));
     lines.extend(database_notes(inventory, slave, &pair));
@@ -361,6 +362,7 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOu
     if pair.namespace != present.pairs[index].namespace && !request.may_be_open {
         check_protection(inventory, &present.cluster, &pair)?;
     }
+    check_not_evicted(inventory, &present.cluster, &pair.namespace)?;
     let mut address = pair.upstream.as_ref().map(|upstream| upstream.address.clone());
     request.upstream.apply_optional(&mut address);
     // Drop the old credentials if the upstream changes, so that a password is never sent to another server.

@@ -10,14 +10,12 @@ use dkc_base::ordering::Gather;
 use dkc_base::text::join;
 use dkc_kv::quota::{Limit, Policy};
 
+use super::EditError;
 use crate::wanted::model::{Inventory, Overrides};
-
-/// Starts the description of a misnamed quota, and so identifies its note among the lines of an edit.
-const SUBJECT: &str = "the quota for";
 
 /// A quota for a namespace that no pair uses, whose name differs only in braces from one without a quota.
 #[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
-#[display("{SUBJECT} {named} does not limit {used}, which a pair uses")]
+#[display("the quota for {named} does not limit {used}, which a pair uses")]
 pub(crate) struct MisnamedQuota {
     /// The namespace that the quota names.
     pub named: Namespace,
@@ -58,15 +56,33 @@ impl MisnamedQuota {
     }
 }
 
-/// Adds a note for each quota that is misnamed in `after` and was not in `before`. An edit that is composed
-/// of others has their notes, which may describe a state in between, so these are dropped.
-pub(super) fn update_notes(before: &Inventory, after: &Inventory, lines: &mut Vec<String>) {
-    lines.retain(|line| !line.starts_with(&format!("note: {SUBJECT} ")));
+/// Adds a note for each quota that is misnamed in `after` and was not in `before`.
+pub(super) fn note_misnamed(before: &Inventory, after: &Inventory, lines: &mut Vec<String>) {
     for name in after.clusters.keys() {
         let Some((found, command)) = MisnamedQuota::of_cluster(after, name) else { continue };
         let known = MisnamedQuota::of_cluster(before, name).unwrap_or_default().0;
         let new = found.iter().filter(|quota| !known.contains(quota));
         lines.extend(new.map(|quota| format!("note: {quota}; to correct it: {command}")));
+    }
+}
+
+/// Refuses a namespace without a pair, such as `site-2`, whose keys the quota of `site` would evict. A name
+/// such as `{site}-2` is accepted, because it can only mean a database.
+pub fn check_not_evicted(
+    inventory: &Inventory,
+    cluster: &ClusterName,
+    name: &Namespace,
+) -> Result<(), EditError> {
+    let is_new = name.tag().is_none() && inventory.pairs_of(cluster).all(|pair| pair.namespace != *name);
+    match Limit::of(name, &inventory.quotas_of(cluster)) {
+        Some(limit) if is_new && limit.name() != name && limit.quota.policy != Policy::Refuse => {
+            let rule = format!(
+                "the quota of {} would evict its keys; choose another name, or first give it a quota: help quotas",
+                limit.name()
+            );
+            Err(EditError::BadValue { what: format!("namespace {name}"), rule })
+        }
+        _ => Ok(()),
     }
 }
 

@@ -155,11 +155,11 @@ fn modify_and_status_warn_of_a_quota_that_omits_the_braces_of_a_one_slot_namespa
         (edited, problem.and_then(|problem| problem.advice))
     };
     let (edited, advice) = set("a:2GiB:lru,jobs:1GiB:refuse");
-    assert!(edited.lines.concat().contains("jobs does not limit {jobs}"), "{:?}", edited.lines);
+    assert!(edited.messages().concat().contains("jobs does not limit {jobs}"), "{:?}", edited.lines);
     assert_eq!(advice.unwrap(), "modify config -c c0 quotas='a:2GiB:lru,{jobs}:1GiB:refuse'");
     assert!(!matched(&edited.inventory, &described(&edited.inventory)).outcome.is_changed);
     let (edited, advice) = set("a:2GiB:lru,{jobs}:1GiB:refuse");
-    assert_eq!((advice, edited.lines.concat().contains("does not limit")), (None, false));
+    assert_eq!((advice, edited.messages().concat().contains("does not limit")), (None, false));
 }
 
 #[test]

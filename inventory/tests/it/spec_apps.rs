@@ -107,7 +107,14 @@ fn a_quota_counts_the_databases_unless_it_is_older_or_another_pair_names_one() {
     let tenant = format!("{cache}apps: {{site-2: {{hosts: b, protocol: memcached}}}}");
     assert!(refusal(&cached, &tenant).contains("site-2 is a Redis database of site"));
     let pair = format!("{cache}slaves: [{{host: b, pairs: [{{namespace: site-2}}]}}]");
-    assert!(matched(&cached, &pair).outcome.lines.concat().contains("can evict the keys of site-2"));
+    assert!(matched(&cached, &pair).outcome.messages().concat().contains("can evict the keys of site-2"));
+    let request = edit::RegisterPair {
+        listen: Some("127.0.0.1:7001".into()),
+        namespace: "site-2".parse().ok(),
+        ..lab::pair_request(0)
+    };
+    let cached = applied(&cached, &format!("{cache}apps: {{wiki: {{hosts: b, protocol: memcached}}}}"));
+    assert!(edit::register_pair(&cached, &request).unwrap_err().to_string().contains("would evict its keys"));
     for inventory in [older, chosen] {
         assert!(!matched(&inventory, &described(&inventory)).outcome.is_changed);
     }

@@ -46,7 +46,7 @@ pub(crate) async fn run(
     request.allow_silent = false;
     let mut plan = planning::move_applications(&edited.inventory, &observed, &request, &changed)
         .map_err(operation::refused(VERB))?;
-    plan.impact.extend(edited.lines.iter().cloned());
+    plan.impact.extend(edited.messages());
     plan.undo = format!("replace -n {cluster} --apps-of {} --address {from}", hosts.address(&named));
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await

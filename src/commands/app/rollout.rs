@@ -73,7 +73,7 @@ impl Rollout {
         };
         let (mut plan, deployed) =
             planning::update_slaves(planned, &observed, &request).map_err(operation::refused(verb))?;
-        plan.impact.extend(edited.lines.iter().cloned());
+        plan.impact.extend(edited.messages());
         // A node has one file, so the quota cannot be written without the rest of its configuration.
         let mut pending = edited.before.undeployed();
         pending.retain(|node| request.others.contains(node) && plan.nodes().contains(node));

@@ -228,7 +228,7 @@ async fn converge(
     };
     let mut plan =
         planning::converge(&edited.inventory, &observed, &request).map_err(operation::refused("apply"))?;
-    plan.impact.extend(edited.lines.iter().cloned());
+    plan.impact.extend(edited.messages());
     let nodes = edited.inventory.nodes_of(name);
     plan.verify_if_empty(
         (&edited.inventory, &observed),

@@ -389,7 +389,7 @@ async fn set_up(
         NodeChange::prepare(session, &cluster, &inventory, &mut edited, &observed, options).await?;
     change.is_awaited = is_awaited;
     let mut plan = plan_for(&edited)?;
-    plan.impact.extend(edited.lines.iter().cloned());
+    plan.impact.extend(edited.messages());
     plan.undo = match inventory.recorded_backup_node(&cluster) {
         Some(_) => "backup enable with the previous options".into(),
         None => format!("backup disable -n {cluster}"),
