@@ -75,6 +75,14 @@ fn a_new_redis_application_has_a_password_unless_it_is_declined() {
         .says(advice);
     assert_eq!(connection(&loopback, advice)["test"], "passed");
     loopback.dkc("check").never_says("every user of the host");
+    for (name, protocol) in [("site", "redis"), ("site-2", "memcache")] {
+        let listen = format!("127.0.0.1:{}", free_port());
+        loopback.ok(&format!(
+            "register pair --id 0 --namespace {name} --spread --protocol {protocol} --listen {listen}"
+        ));
+    }
+    loopback.dkc("check").says("site-2 is also a Redis database of site");
+    loopback.dkc("unregister app blog --dry-run").ok().says("other pending changes of c0-slave0");
 
     loopback.ok(&format!(
         "register pair --id 0 --namespace {{shop}} --listen 127.0.0.1:{} --no-password",

@@ -74,14 +74,9 @@ impl Rollout {
         let (mut plan, deployed) =
             planning::update_slaves(planned, &observed, &request).map_err(operation::refused(verb))?;
         plan.impact.extend(edited.messages());
-        // A node has one file, so the quota cannot be written without the rest of its configuration.
         let mut pending = edited.before.undeployed();
         pending.retain(|node| request.others.contains(node) && plan.nodes().contains(node));
-        if !pending.is_empty() {
-            let nodes = join(pending, ", ");
-            plan.impact
-                .push(format!("this also applies the other pending changes of {nodes}; diff shows them"));
-        }
+        plan.impact.extend(pending_changes_line(&pending));
         plan.undo = undo.unwrap_or(plan.undo);
         let record = InventoryChanges { first: Some(edited), deployed, ..InventoryChanges::default() };
         let result = operation::carry_out(session, plan, record).await;
@@ -103,6 +98,12 @@ impl Rollout {
         connections.print(session);
         result.and_then(|()| connections.require_success(verb))
     }
+}
+
+/// A node has one file, so no part of it can be written without the rest of its configuration.
+pub(super) fn pending_changes_line(nodes: &[NodeName]) -> Option<String> {
+    let names = Some(join(nodes, ", ")).filter(|names| !names.is_empty())?;
+    Some(format!("this also applies the other pending changes of {names}; diff shows them"))
 }
 
 /// Returns the standby or primary of the application's cluster.

@@ -9,6 +9,7 @@ use dkc_inventory::edit::{self, App};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::planning;
 
+use super::rollout::pending_changes_line;
 use super::{NamedApp, syntax};
 use crate::commands::backup_setup;
 use crate::errors::CommandError;
@@ -50,6 +51,8 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     plan.impact.extend(others.map(|(id, pair)| {
         format!("also closes {} of slave {id}, which only register pair can restore", pair.listen)
     }));
+    let pending = Vec::from_iter(inventory.undeployed().into_iter().filter(|node| changed.contains(node)));
+    plan.impact.extend(pending_changes_line(&pending));
     plan.undo = undo_line(&inventory, &app);
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await

@@ -109,6 +109,7 @@ pub fn check(
                 findings.extend(host::obstacles(address, facts));
                 findings.extend(network::ports(&selected, address, facts));
                 findings.extend(access::open_pairs(&selected, address, facts));
+                findings.extend(access::shared_keys(&selected, address));
                 findings.extend(certificates::certificates(&selected, address, facts));
                 findings.extend(network::mesh(&selected, observed, address, facts));
                 let known: Vec<String> =
