@@ -127,10 +127,6 @@ async fn run_and_report(session: &mut Session, (command, mentions): (Verb, Menti
 /// may have thousands of lines, so each namespace gets one warning.
 fn warn_of_missed_application(session: &Session, mentions: &Mentions) {
     static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    // These commands choose between the two forms themselves.
-    if ["register ", "modify "].iter().any(|verb| session.line.starts_with(verb)) {
-        return;
-    }
     for word in &mentions.namespaces {
         let is_new = WARNED.lock().insert(word.clone());
         let (true, Ok(namespace)) =

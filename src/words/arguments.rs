@@ -53,8 +53,13 @@ pub struct Mentions {
 
 impl Mentions {
     pub fn of(line: &clap::ArgMatches) -> Mentions {
-        if let Some((_, below)) = line.subcommand() {
-            return Mentions::of(below);
+        if let Some((verb, below)) = line.subcommand() {
+            // These verbs choose between a namespace's two forms themselves.
+            return if ["register", "modify"].contains(&verb) {
+                Mentions::default()
+            } else {
+                Mentions::of(below)
+            };
         }
         let words = |argument| {
             line.try_get_raw(argument)

@@ -111,7 +111,7 @@ pub fn disk(error: &dyn Display) -> ! {
 }
 
 /// Exits because the Raft library has stopped a group with an error.
-pub fn group(group: GroupId, error: &dyn Display) -> ! {
-    let status = if error.to_string().contains("panicked") { EXIT_BUG } else { EXIT_DISK };
+pub fn group(group: GroupId, error: &dyn Display, has_panicked: bool) -> ! {
+    let status = if has_panicked { EXIT_BUG } else { EXIT_DISK };
     end(status, &format!("group {group} failed, exiting: {error}"))
 }

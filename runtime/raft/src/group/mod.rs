@@ -498,7 +498,7 @@ async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>, election
     if let Err(fatal) = &metrics.borrow_watched().running_state
         && !matches!(fatal, openraft::errors::Fatal::Stopped)
     {
-        dkc_platform::fatal::group(group, fatal);
+        dkc_platform::fatal::group(group, fatal, matches!(fatal, openraft::errors::Fatal::Panicked));
     }
 }
 
