@@ -14,7 +14,6 @@ use dkc_inventory::planning::Plan;
 use dkc_inventory::planning::{self, ApplyRequest, Evidence};
 use dkc_inventory::show;
 
-use super::change_members::new_lock;
 use super::deploy::authorities_of;
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
@@ -123,7 +122,7 @@ pub(super) fn plan_config(
     let operation = operation::begin(session);
     let authorities = authorities_of(session, inventory, clusters.iter())?;
     let request = ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
-    let mut plan = planning::apply(inventory, observed, &request, &new_lock())
+    let mut plan = planning::apply(inventory, observed, &request, &operation::new_lock())
         .map_err(operation::refused("apply config"))?;
     let nodes: Vec<_> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
     plan.verify_if_empty((inventory, observed), &nodes, Evidence::Installed, session.settings.exit_code)

@@ -18,6 +18,7 @@ mod parent;
 pub(super) mod places;
 mod prune;
 mod schedule;
+pub(super) mod setup;
 mod source;
 mod systemd;
 pub(crate) mod trial;
@@ -105,6 +106,8 @@ pub enum Args {
     Key(KeyArgs),
     Test(trial::TestArgs),
     Forget(forget::Args),
+    Enable(Box<setup::EnableArgs>),
+    Disable(setup::DisableArgs),
 }
 
 fn schedule_syntax() -> Syntax {
@@ -225,6 +228,7 @@ impl Args {
             Args::Create(_) | Args::Follow(_) | Args::Delete(_) | Args::Prune(_) | Args::Forget(_) => {
                 Remote(DryRun)
             }
+            Args::Enable(_) | Args::Disable(_) => Remote(DryRun),
             Args::Test(_) => Local(DryRun),
         }
     }
@@ -241,7 +245,9 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         | Args::Schedule(_)
         | Args::Key(_)
         | Args::Test(_)
-        | Args::Forget(_) => None,
+        | Args::Forget(_)
+        | Args::Enable(_)
+        | Args::Disable(_) => None,
     };
     let from = format_from_option(session, place)?;
     Box::pin(run_subcommand(session, args)).await.map_err(|error| remedy::with_backup_location(error, &from))
@@ -252,6 +258,8 @@ async fn run_subcommand(session: &mut Session, args: Args) -> Result<(), Command
         Args::Create(args) => create::run(session, args).await,
         Args::Test(args) => Box::pin(trial::run(session, args)).await,
         Args::Forget(args) => Box::pin(forget::run(session, args)).await,
+        Args::Enable(args) => Box::pin(setup::enable(session, *args)).await,
+        Args::Disable(args) => Box::pin(setup::disable(session, args)).await,
         Args::Follow(args) => follow::run(session, &args).await,
         Args::List { at } => list(session, &at),
         Args::Show(existing) => show(session, &existing.resolved(session)?),

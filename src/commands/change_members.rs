@@ -4,11 +4,10 @@
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_base::ordering::Order;
-use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::planning::{self, Evidence, Lock, MembersRequest, Plan, Target};
+use dkc_inventory::planning::{self, Evidence, MembersRequest, Plan, Target};
 use dkc_inventory::ring_facts::RebalanceEstimate;
 use uuid::Uuid;
 
@@ -18,7 +17,6 @@ use crate::execution::new_hosts::{Destination, HostSettings, Network, NewHosts};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 use crate::hosts::observe::Scope;
-use crate::local::store::holder;
 
 /// The servers that join (`come`) and leave a cluster in one operation.
 #[derive(Debug, Clone)]
@@ -103,7 +101,7 @@ pub(crate) async fn prepare(
     let joining = servers.iter().filter(|server| addresses.contains(&server.address));
     let request = MembersRequest {
         operation: operation::begin(session),
-        lock: new_lock(),
+        lock: operation::new_lock(),
         cluster: name.clone(),
         come: joining.map(|server| server.number).collect(),
         leave,
@@ -182,11 +180,6 @@ pub(crate) async fn observe_with_new_members(
     let Some(inventory) = resumed else { return Ok((edited, observed)) };
     let resumed = EditOutcome { inventory, is_changed: true, ..edited };
     operation::observe_planned(session, verb, resumed, scope()).await
-}
-
-/// Returns a membership lock with a new id, held by this operator.
-pub(crate) fn new_lock() -> Lock {
-    Lock { id: OperationId::of_speaking_holder(Uuid::new_v4()), holder: holder() }
 }
 
 /// Returns the members in `wanted.leave` that have not been removed yet.

@@ -14,9 +14,9 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::{self, RepairRequest};
 
 use self::new_hosts::UnregisteredHosts;
-use super::launch::hosts::{HostsFileArgs, NewHostArgs};
 use super::{deploy, repair};
 use crate::errors::{CommandError, Exit, codes};
+use crate::execution::new_hosts::{HostsFileArgs, NewHostArgs};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::preflight;
 use crate::execution::session::Session;

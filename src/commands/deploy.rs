@@ -3,14 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 use dkc_base::ordering::Gather;
 use dkc_inventory::edit::{self, Change, EditOutcome, ModifyHost};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::planning::{self, AuthorityView, DeployRequest, Evidence, Program, Selection};
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::planning::{
+    self, AuthorityView, ConvergeRequest, DeployRequest, Evidence, Program, Selection,
+};
 
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, InventoryChanges};
+use crate::execution::partner;
 use crate::execution::preflight::fit_new_cluster;
 use crate::execution::session::Session;
 use crate::hosts::fleet::builds;
@@ -214,4 +218,31 @@ pub(crate) fn authorities_of<'a>(
         views.extend(view.map(|view| (name.clone(), view)));
     }
     Ok(views)
+}
+
+/// Observes the cluster for an edit that adds or removes slaves, and returns the request for its plan.
+pub(super) async fn observe_for_slave_plan(
+    session: &mut Session,
+    verb: &str,
+    cluster: &ClusterName,
+    edited: EditOutcome,
+    retired: Vec<SlaveId>,
+) -> Result<(EditOutcome, ObservedState, ConvergeRequest), CommandError> {
+    let hosts = operation::cluster_hosts(verb, &edited.inventory, cluster)?;
+    let (edited, observed) =
+        partner::observe_for_slaves(session, verb, cluster, edited, hosts, &retired).await?;
+    let request = ConvergeRequest {
+        operation: operation::begin(session),
+        lock: operation::new_lock(),
+        cluster: cluster.clone(),
+        servers: edited.inventory.members_of(cluster).iter().map(|server| server.address.clone()).collect(),
+        retired,
+        base: edited.before.generation,
+        program: own_program()?,
+        authorities: authorities_of(session, &edited.inventory, [cluster].into_iter())?,
+        // Backups matter most while a server is down. A caller that needs every host sets this to false.
+        allow_silent: true,
+        allow_no_tolerance: false,
+    };
+    Ok((edited, observed, request))
 }

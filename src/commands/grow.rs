@@ -3,9 +3,8 @@
 use dkc_base::ordering::Gather;
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
-use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use crate::errors::{CommandError, codes, remedy};
-use crate::execution::new_hosts::Destination;
+use crate::execution::new_hosts::{Destination, HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use crate::execution::session::Session;
 use crate::words::arguments::OptionalCluster;
 use crate::words::spellings::ADD_VERBS;

@@ -1,7 +1,5 @@
 //! `launch cluster` registers, deploys and starts a new cluster on free hosts, as one plan.
 
-pub(super) mod hosts;
-
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -10,16 +8,16 @@ use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, EditOutcome, LaunchCluster, RegisterPair};
-use dkc_inventory::model::Inventory;
 use dkc_inventory::planning::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
-use self::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use super::backup::{CheckedBackup, IdentityArgs, Source, Whose, at, find};
 use super::register::{one_slot, parse_config};
 use super::{change_members, deploy, start, status};
 use crate::errors::CommandError;
-use crate::execution::new_hosts::{Destination, HostRef, NewHosts, split_user};
+use crate::execution::new_hosts::{
+    Destination, HOSTS_FILE, HostRef, HostsFileArgs, NewHostArgs, NewHosts, destinations, selected_hosts,
+};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::preflight::fit_new_cluster;
 use crate::execution::session::Session;
@@ -28,7 +26,6 @@ use crate::words::arguments::{NewCluster, NewClusterSettings};
 use crate::words::moment::{self, Moment};
 use crate::words::spellings::ADD_VERBS;
 use crate::words::syntax::{Mark, Shape, Syntax};
-use crate::words::target::{Resolver, SelectorMatches};
 
 /// Launch a new cluster, from its hosts to its clients' addresses
 ///
@@ -352,26 +349,6 @@ impl LaunchHosts {
     }
 }
 
-/// Reads words that select registered hosts or name new ones.
-pub(super) fn destinations(
-    inventory: &Inventory,
-    words: &[String],
-) -> Result<Vec<Destination>, CommandError> {
-    let mut hosts = Vec::new();
-    for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.is_empty()) {
-        let ((user, name), is_url) = (split_user(word), word.starts_with("ssh://"));
-        match selected_hosts(inventory, &[name.to_owned()]) {
-            Ok(mut selected) if !is_url => {
-                selected.iter_mut().for_each(|host| host.settings.user = user.map(str::to_owned));
-                hosts.extend(selected);
-            }
-            Err(unknown) if !is_url && name.contains(['@', '/']) => return Err(unknown),
-            _ => hosts.push(word.parse().map_err(CommandError::usage)?),
-        }
-    }
-    Ok(hosts)
-}
-
 fn launch_request(
     edited: &EditOutcome,
     args: &ClusterArgs,
@@ -397,9 +374,4 @@ fn launch_request(
         parameters,
         slaves,
     })
-}
-
-fn selected_hosts(inventory: &Inventory, selectors: &[String]) -> Result<Vec<Destination>, CommandError> {
-    let selected = SelectorMatches::parse(Resolver::new(inventory, None), selectors, None)?;
-    Ok(selected.all_hosts(inventory).into_iter().map(Destination::from).collect())
 }

@@ -12,7 +12,6 @@ pub(crate) mod audit;
 pub(crate) mod authority;
 pub(crate) mod autoscale;
 pub(crate) mod backup;
-pub(crate) mod backup_setup;
 pub(crate) mod bench;
 pub(crate) mod change_members;
 pub(crate) mod check;

@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeAddress};
 
 use super::change_members::{self, MemberChangeArgs, MemberChanges};
-use super::launch::hosts::NewHostArgs;
 use crate::errors::CommandError;
-use crate::execution::new_hosts::Destination;
+use crate::execution::new_hosts::{Destination, NewHostArgs};
 use crate::execution::session::Session;
 use crate::words::arguments::OptionalCluster;
 use crate::words::spellings::has;

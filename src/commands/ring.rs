@@ -16,7 +16,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 pub(crate) use self::tablets::locate;
-use super::change_members::{new_lock, observe_with_new_members};
+use super::change_members::observe_with_new_members;
 use crate::errors::{CommandError, Exit, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
@@ -199,7 +199,7 @@ async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Resu
         base,
         word,
         numbers: args.no,
-        lock: new_lock(),
+        lock: operation::new_lock(),
         take_over: args.take_over,
     };
     let plan = planning::ring(&inventory, &observed, &request).map_err(operation::refused("ring"))?;

@@ -13,14 +13,13 @@ use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use uuid::Uuid;
 
+use super::backup::setup::follow_promotion;
 use super::backup::{DEFAULT_DIRECTORY, create, time_of};
-use super::backup_setup::follow_promotion;
-use super::launch::hosts::{HOSTS_FILE, HostsFileArgs, NewHostArgs};
 use super::register::parse_config;
 use super::{launch, start};
 use crate::errors::{CommandError, codes};
 use crate::execution::feed_client::FeedClient;
-use crate::execution::new_hosts::{Destination, NewHosts};
+use crate::execution::new_hosts::{Destination, HOSTS_FILE, HostsFileArgs, NewHostArgs, NewHosts};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::partner::observe_pair;
 use crate::execution::preflight::fit_new_cluster;

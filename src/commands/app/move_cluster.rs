@@ -10,7 +10,7 @@ use dkc_inventory::planning;
 use dkc_inventory::ring_facts::RingFacts;
 use uuid::Uuid;
 
-use crate::commands::backup_setup;
+use crate::commands::deploy;
 use crate::errors::{CommandError, codes};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
@@ -53,7 +53,7 @@ pub(crate) async fn run(
     let MovedPairs { outcome, changed, retired } =
         edit::hand_over_pairs(&inventory, (from, to), &hosts, &mut Uuid::new_v4)?;
     let (outcome, mut observed, mut request) =
-        backup_setup::observe(session, VERB, to, outcome, Vec::new()).await?;
+        deploy::observe_for_slave_plan(session, VERB, to, outcome, Vec::new()).await?;
     for (host, view) in of_both.hosts {
         observed.hosts.entry(host).or_insert(view);
     }

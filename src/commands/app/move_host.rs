@@ -5,10 +5,9 @@ use dkc_inventory::edit::{self, MovedPairs};
 use dkc_inventory::planning;
 use uuid::Uuid;
 
-use crate::commands::backup_setup;
-use crate::commands::launch::hosts::NewHostArgs;
+use crate::commands::deploy;
 use crate::errors::CommandError;
-use crate::execution::new_hosts::{Destination, NewHosts};
+use crate::execution::new_hosts::{Destination, NewHostArgs, NewHosts};
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
 
@@ -42,7 +41,7 @@ pub(crate) async fn run(
     hosts.meet(session, VERB).await?;
     let MovedPairs { outcome, changed, retired } = make_edit(&hosts)?;
     let (edited, observed, mut request) =
-        backup_setup::observe(session, VERB, cluster, outcome, retired).await?;
+        deploy::observe_for_slave_plan(session, VERB, cluster, outcome, retired).await?;
     request.allow_silent = false;
     let mut plan = planning::move_applications(&edited.inventory, &observed, &request, &changed)
         .map_err(operation::refused(VERB))?;

@@ -11,7 +11,7 @@ use dkc_inventory::planning;
 
 use super::rollout::pending_changes_line;
 use super::{NamedApp, syntax};
-use crate::commands::backup_setup;
+use crate::commands::deploy;
 use crate::errors::CommandError;
 use crate::execution::operation::{self, InventoryChanges};
 use crate::execution::session::Session;
@@ -38,7 +38,7 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
     let mut changed = slaves_of(&inventory, &app);
     changed.retain(|node| retired.iter().all(|id| app.slave(*id) != *node));
     let (edited, observed, mut request) =
-        backup_setup::observe(session, VERB, &app.cluster, edited, retired).await?;
+        deploy::observe_for_slave_plan(session, VERB, &app.cluster, edited, retired).await?;
     // A slave that is left out would keep accepting the application.
     request.allow_silent = false;
     let mut plan = planning::remove_application(&edited.inventory, &observed, &request, &changed)

@@ -20,9 +20,9 @@ use uuid::Uuid;
 
 use super::hosts::{NamedLogins, resolve};
 use crate::commands::app::password;
-use crate::commands::backup_setup::{NodeChange, complete_spec};
+use crate::commands::backup::setup::{NodeChange, complete_spec};
 use crate::commands::register::NewPassword;
-use crate::commands::{change_members, deploy, launch, status};
+use crate::commands::{deploy, launch, status};
 use crate::errors::{CommandError, codes};
 use crate::execution::discovery::{Discovery, Search, default_login, discover};
 use crate::execution::new_hosts::NewHosts;
@@ -216,7 +216,7 @@ async fn converge(
     let backup = Box::pin(NodeChange::of_description(session, name, adopted, &mut edited, &observed)).await?;
     let request = ConvergeRequest {
         operation: operation::begin(session),
-        lock: change_members::new_lock(),
+        lock: operation::new_lock(),
         cluster: name.clone(),
         servers: spec.servers.clone(),
         retired,

@@ -14,9 +14,8 @@ use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::names::nearest;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
 
-use crate::commands::launch::hosts::NewHostArgs;
 use crate::errors::{CommandError, codes};
-use crate::execution::new_hosts::{Destination, HostRef, NewHosts, split_user};
+use crate::execution::new_hosts::{Destination, HostRef, NewHostArgs, NewHosts, split_user};
 use crate::execution::session::Session;
 use crate::hosts::fleet::Fleet;
 use crate::hosts::observe::{self, Scope};

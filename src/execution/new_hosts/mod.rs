@@ -11,6 +11,7 @@ mod choice;
 mod destination;
 mod hosts_file;
 mod newcomer;
+mod options;
 mod peers;
 mod survey;
 
@@ -26,8 +27,9 @@ use dkc_inventory::edit::EditOutcome;
 use dkc_inventory::model::{DEFAULT_USER, Inventory};
 use dkc_inventory::observed::{HostView, Silence};
 use dkc_platform::concurrent::join_limited;
-pub(crate) use hosts_file::read_hosts_file;
+use hosts_file::read_hosts_file;
 use newcomer::{Contact, Newcomer};
+pub(crate) use options::{HOSTS_FILE, HostsFileArgs, NewHostArgs, destinations, selected_hosts};
 use peers::Peers;
 
 use crate::errors::{CommandError, codes, remedy};

@@ -40,9 +40,10 @@ pub(crate) use carry_out::{carry_out, resume};
 pub(crate) use claims::cluster_at;
 pub(crate) use details::details;
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::meta::OperationId;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::planning::{Operation, PlanRefusals, Target};
+use dkc_inventory::planning::{Lock, Operation, PlanRefusals, Target};
 pub(crate) use each_host::{HostResults, on_each_host};
 pub(crate) use host_facts::complete_inventory;
 pub(crate) use journal::{JournalContent, past};
@@ -165,4 +166,9 @@ pub(crate) fn unreachable_error(kind: dkc_inventory::observed::Silence, message:
 /// Returns a function that converts a refusal into a command error, prefixed with `verb`.
 pub(crate) fn refused(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
     move |refused| CommandError::refused(verb, &refused)
+}
+
+/// Returns a membership lock with a new id, held by this operator.
+pub(crate) fn new_lock() -> Lock {
+    Lock { id: OperationId::of_speaking_holder(uuid::Uuid::new_v4()), holder: crate::local::store::holder() }
 }

@@ -102,7 +102,7 @@ verbs! {
     Data(data::Args) => data::run, data::Args::behaviour,
         &[Unknown, Refused, NotConfirmed, Unreachable, OutcomeUnknown, Interrupted];
     #[command(subcommand)]
-    Backup(joined::Backup) => joined::backup, joined::Backup::behaviour, PLAN;
+    Backup(backup::Args) => backup::run, backup::Args::behaviour, PLAN;
     Restore(restore::Args) => restore::run, |_| Remote(DryRun), PLAN;
     #[command(subcommand)]
     Standby(standby::Args) => standby::run, standby::Args::behaviour, PLAN;

@@ -7,14 +7,13 @@ mod proof;
 
 use std::path::{Path, PathBuf};
 
-use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::backup_node::Settings;
 use dkc_cluster::feed::ClusterRole;
 use dkc_inventory::backup_node::{OFF, default_settings, parse_interval, parse_optional_interval};
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::ObservedState;
-use dkc_inventory::planning::{self, ConvergeRequest};
+use dkc_inventory::planning;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::spec::{BackupSpec, ClusterSpec};
 use dkc_platform::secrets;
@@ -23,14 +22,12 @@ use uuid::Uuid;
 pub(crate) use self::change::NodeChange;
 use self::change::SecretOptions;
 pub(crate) use self::promotion::follow_promotion;
-use super::backup::create::EncryptTo;
-use crate::commands::launch::destinations;
-use crate::commands::launch::hosts::NewHostArgs;
-use crate::commands::{change_members, deploy};
+use super::create::EncryptTo;
+use super::node::place;
+use crate::commands::deploy::observe_for_slave_plan;
 use crate::errors::{CommandError, codes, remedy};
-use crate::execution::new_hosts::NewHosts;
+use crate::execution::new_hosts::{NewHostArgs, NewHosts, destinations};
 use crate::execution::operation;
-use crate::execution::partner;
 use crate::execution::session::Session;
 use crate::words::arguments::{OptionalCluster, SecretText};
 use crate::words::syntax::{Mark, Shape, Syntax};
@@ -310,14 +307,14 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
         webhook: url_change("--webhook", args.webhook.as_ref(), args.webhook_file.as_deref())?,
         heartbeat: url_change("--heartbeat", args.heartbeat.as_ref(), args.heartbeat_file.as_deref())?,
         proxy: url_change("--proxy", args.proxy.as_ref(), None)?,
-        access: crate::commands::backup::node::place::Access {
+        access: place::Access {
             is_renewed: args.to.is_some() || args.instance_role.is_some(),
             role_url: args.instance_role.as_ref().map(|url| url.to_string()),
         },
         inherited: None,
     };
     let mut settings = args.settings(session, &inventory, &cluster)?;
-    crate::commands::backup::node::place::meet_host(session, &settings.to).await?;
+    place::meet_host(session, &settings.to).await?;
     let (host, hosts) = args.host(session, &cluster).await?;
     if !args.unencrypted {
         protect_new_place(session, &hosts.inventory, (&cluster, &host), &mut settings)?;
@@ -335,7 +332,7 @@ fn protect_new_place(
     let is_new =
         inventory.recorded_backup_node(cluster).is_none_or(|present| present.settings.to != settings.to);
     if is_new && settings.encrypt_to.is_empty() {
-        let place = crate::commands::backup::node::place::on_host(inventory, host, &settings.to)?;
+        let place = place::on_host(inventory, host, &settings.to)?;
         settings.encrypt_to = encryption::recipients_for(session, cluster, &settings.to, &place)?;
     }
     Ok(())
@@ -360,7 +357,7 @@ async fn set_up(
     };
     let retired = recorded(&node)?.retired(&node.inventory);
     let (mut edited, observed, request) =
-        observe(session, ENABLE, &cluster, hosts.and(node), retired).await?;
+        observe_for_slave_plan(session, ENABLE, &cluster, hosts.and(node), retired).await?;
     if let Some(record) = inventory.backup_node_of(&cluster).filter(|_| observed.facts(&host).is_none())
         && inventory.host_of(&record.node()).as_ref() == Some(&host)
     {
@@ -418,7 +415,8 @@ async fn remove(session: &mut Session, cluster: &ClusterName) -> Result<(), Comm
     } else {
         edit::forget_backup_node(&inventory, &cluster)
     };
-    let (edited, observed, request) = observe(session, DISABLE, &cluster, edited, retired).await?;
+    let (edited, observed, request) =
+        observe_for_slave_plan(session, DISABLE, &cluster, edited, retired).await?;
     let mut plan = planning::disable_backup_node(&edited.inventory, &observed, &request, &record)
         .map_err(operation::refused(DISABLE))?;
     let to = &record.settings.to;
@@ -453,32 +451,6 @@ fn options_for(settings: &Settings) -> String {
         options.push("--unencrypted".to_owned());
     }
     options.join(" ")
-}
-
-pub(super) async fn observe(
-    session: &mut Session,
-    verb: &str,
-    cluster: &ClusterName,
-    edited: EditOutcome,
-    retired: Vec<SlaveId>,
-) -> Result<(EditOutcome, ObservedState, ConvergeRequest), CommandError> {
-    let hosts = operation::cluster_hosts(verb, &edited.inventory, cluster)?;
-    let (edited, observed) =
-        partner::observe_for_slaves(session, verb, cluster, edited, hosts, &retired).await?;
-    let request = ConvergeRequest {
-        operation: operation::begin(session),
-        lock: change_members::new_lock(),
-        cluster: cluster.clone(),
-        servers: edited.inventory.members_of(cluster).iter().map(|server| server.address.clone()).collect(),
-        retired,
-        base: edited.before.generation,
-        program: deploy::own_program()?,
-        authorities: deploy::authorities_of(session, &edited.inventory, [cluster].into_iter())?,
-        // Backups matter most while a server is down, and a server only keeps a copy of the record.
-        allow_silent: true,
-        allow_no_tolerance: false,
-    };
-    Ok((edited, observed, request))
 }
 
 #[cfg(test)]

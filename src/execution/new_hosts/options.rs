@@ -2,8 +2,11 @@
 
 use std::path::PathBuf;
 
+use dkc_inventory::model::Inventory;
+
+use super::{Destination, Network, key_path, read_hosts_file, split_user};
 use crate::errors::CommandError;
-use crate::execution::new_hosts::{Destination, Network, key_path, read_hosts_file};
+use crate::words::target::{Resolver, SelectorMatches};
 
 const HEADING: &str = "Options for new hosts";
 /// The name of the argument `--hosts-file`.
@@ -76,4 +79,32 @@ impl NewHostArgs {
     pub(crate) fn applied_to_all(&self, hosts: Vec<Destination>) -> Vec<Destination> {
         hosts.into_iter().enumerate().map(|(index, host)| self.applied_to(host, index)).collect()
     }
+}
+
+/// Reads words that select registered hosts or name new ones.
+pub(crate) fn destinations(
+    inventory: &Inventory,
+    words: &[String],
+) -> Result<Vec<Destination>, CommandError> {
+    let mut hosts = Vec::new();
+    for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.is_empty()) {
+        let ((user, name), is_url) = (split_user(word), word.starts_with("ssh://"));
+        match selected_hosts(inventory, &[name.to_owned()]) {
+            Ok(mut selected) if !is_url => {
+                selected.iter_mut().for_each(|host| host.settings.user = user.map(str::to_owned));
+                hosts.extend(selected);
+            }
+            Err(unknown) if !is_url && name.contains(['@', '/']) => return Err(unknown),
+            _ => hosts.push(word.parse().map_err(CommandError::usage)?),
+        }
+    }
+    Ok(hosts)
+}
+
+pub(crate) fn selected_hosts(
+    inventory: &Inventory,
+    selectors: &[String],
+) -> Result<Vec<Destination>, CommandError> {
+    let selected = SelectorMatches::parse(Resolver::new(inventory, None), selectors, None)?;
+    Ok(selected.all_hosts(inventory).into_iter().map(Destination::from).collect())
 }
