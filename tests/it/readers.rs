@@ -17,6 +17,7 @@ const EXEMPT: &[&str] = &[
     "runtime/archive/src/migrate/finished.rs",
     "runtime/archive/src/migrate/state.rs",
     "runtime/archive/src/store/directory.rs",
+    "runtime/archive/src/store/ssh.rs",
     "runtime/src/before_start/loading.rs",
     "runtime/src/before_start/mod.rs",
     "runtime/src/container/sidecar.rs",

@@ -77,6 +77,7 @@ pub mod simulation;
 #[cfg(any(test, feature = "testing"))]
 pub mod small_disk;
 pub mod socket_table;
+pub mod ssh_masters;
 pub mod task;
 pub mod unix_socket;
 pub mod warm_threads;

@@ -6,13 +6,13 @@
 //! *Invariant:* secrets never appear in arguments, the environment or files.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio as ProcessStdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_inventory::model::DEFAULT_SSH_PORT;
 use dkc_inventory::observed::Silence;
 use dkc_platform::retry::Retry;
+use dkc_platform::ssh_masters;
 use openssh::Session;
 use tokio::net::UnixListener;
 use tokio::sync::Semaphore;
@@ -30,8 +30,6 @@ pub(crate) const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often the banner of an unfinished login is searched for links. A quick login shows none.
 const BANNER_INTERVAL: Duration = Duration::from_secs(3);
-/// Seconds after which an idle master exits, even if dkc was killed.
-const MASTER_IDLE_S: u32 = 600;
 /// Limits concurrent logins through jump hosts. By default, sshd drops connections at random once ten are
 /// unauthenticated.
 static JUMP_LOGIN_PERMITS: Semaphore = Semaphore::const_new(8);
@@ -44,14 +42,12 @@ const DROPPED_ATTEMPTS_MAX: u32 = 5;
 /// retried.
 const SSHD_DROP_WINDOW: Duration = Duration::from_secs(2);
 
-/// The location of one connection's sockets and log file, which are named after `serial`.
-pub struct ConnectionFiles {
-    pub dir: PathBuf,
-    pub serial: u64,
-}
+/// The path of a master's socket, after which the connection's other files are named.
+pub struct ConnectionFiles(pub PathBuf);
+
 impl ConnectionFiles {
     pub(super) fn path(&self, ending: &str) -> PathBuf {
-        self.dir.join(format!("{}{ending}", self.serial))
+        format!("{}{ending}", self.0.display()).into()
     }
 }
 
@@ -155,12 +151,7 @@ async fn attempt_login(
     let has_jump_host = own.has_jump_host();
     let mut command =
         master_command(&place.path(""), &askpass_socket, login, port, own).map_err(local_error)?;
-    command
-        .stdin(ProcessStdio::null())
-        .stdout(ProcessStdio::null())
-        .stderr(log)
-        .kill_on_drop(true)
-        .process_group(0);
+    command.stderr(log).kill_on_drop(true).process_group(0);
     let mut child = command.spawn().map_err(local_error)?;
     login.started(child.id().unwrap_or_default());
     // A proxy command may first sign the operator in to a cloud.
@@ -254,16 +245,17 @@ fn master_command(
     own: &SshConfig,
 ) -> std::io::Result<tokio::process::Command> {
     let program = askpass::own_program()?;
-    let mut command = tokio::process::Command::new("ssh");
-    command.args(["-M", "-N", "-f", "-T", "-S"]).arg(master).args(["-l", &login.user]);
+    let mut command = tokio::process::Command::from(ssh_masters::master_command(master));
+    command.args(["-l", &login.user]);
     if let Some(port) = non_default_port(port) {
         command.args(["-p", &port.to_string()]);
     }
     if let Some(last) = login.way().len().checked_sub(1) {
         command.args(["-o", &jump::proxy_command(&program, last)]);
     }
-    for option in
-        fixed_options(login.is_interactive()).into_iter().chain(own.key_types_option(&login.other_keys(None)))
+    for option in options_of_every_connection(login.is_interactive())
+        .into_iter()
+        .chain(own.key_types_option(&login.other_keys(None)))
     {
         command.args(["-o", &option]);
     }
@@ -311,13 +303,6 @@ fn non_default_port(port: u16) -> Option<u16> {
     Some(port).filter(|port| *port != DEFAULT_SSH_PORT)
 }
 
-fn fixed_options(is_interactive: bool) -> Vec<String> {
-    let mut options = vec![format!("ControlPersist={MASTER_IDLE_S}"), "ControlMaster=yes".into()];
-    options.extend(options_of_every_connection(is_interactive));
-    options.extend(["ClearAllForwardings=yes".into(), "StreamLocalBindUnlink=yes".into()]);
-    options
-}
-
 /// Checks that the host key was verified and that the master works, and closes the master otherwise. ssh may
 /// exit with 0 without leaving a working socket, so the master must answer a request.
 async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(), HostError> {
@@ -336,16 +321,6 @@ async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(
 /// Returns whether the session's master answers.
 pub(super) async fn is_alive(session: &Session) -> bool {
     matches!(tokio::time::timeout(MASTER_TIMEOUT, session.check()).await, Ok(Ok(())))
-}
-
-/// Ends all masters in the directory with blocking calls. It is used when a [`super::Fleet`] is dropped
-/// without being closed.
-pub(crate) fn end_masters_in(dir: &Path) {
-    let Ok(entries) = std::fs::read_dir(dir) else { return };
-    let is_master = |path: &PathBuf| path.extension().is_none();
-    for path in entries.flatten().map(|entry| entry.path()).filter(is_master) {
-        mux::terminate_blocking(&path);
-    }
 }
 
 pub(super) fn silent(login: &Login, kind: Silence, message: String) -> HostError {
@@ -510,7 +485,7 @@ mod tests {
     #[test]
     fn host_keys_are_always_checked_and_passwords_need_a_terminal() {
         for is_interactive in [true, false] {
-            let options = fixed_options(is_interactive);
+            let options = options_of_every_connection(is_interactive);
             assert!(options.contains(&"StrictHostKeyChecking=yes".to_owned()));
             assert!(options.contains(&"ForwardAgent=no".to_owned()));
             assert_eq!(options.contains(&"BatchMode=yes".to_owned()), !is_interactive);

@@ -33,11 +33,9 @@ mod ssh_options;
 pub(crate) mod ssh_word;
 
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 pub use control::ControlClient;
@@ -46,6 +44,7 @@ use dkc_base::ids::HostAddress;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model;
 use dkc_inventory::observed::Silence;
+use dkc_platform::ssh_masters::Masters;
 #[cfg(test)]
 pub use login::NoAsker;
 pub use login::{Asker, Secret};
@@ -60,9 +59,6 @@ use tokio::io::AsyncReadExt;
 pub(crate) const STEP_LIMIT: Duration = Duration::from_secs(30);
 /// Maximum output to keep from one remote step. Our scripts print far less.
 pub const OUTPUT_MAX_BYTES: u64 = 16 * 1024 * 1024;
-/// Maximum path length of a control master's socket. A Unix socket's path has at most 108 bytes, and ssh
-/// appends 17.
-const SOCKET_PATH_MAX_BYTES: usize = 80;
 /// Prefixes a script with the shell function `as_root`, which runs its arguments as root, using `sudo -n` if
 /// necessary.
 ///
@@ -282,8 +278,8 @@ type Slot = tokio::sync::Mutex<Option<(Host, Way)>>;
 pub struct Fleet {
     prompts: Arc<login::LoginPrompts>,
     hosts: Mutex<BTreeMap<HostAddress, Arc<Slot>>>,
-    private_dir: Mutex<Option<PathBuf>>,
-    next_serial: AtomicU64,
+    /// It is created for the first login.
+    masters: Mutex<Option<Masters>>,
     inventory_id: Mutex<String>,
     node_ports: Mutex<Option<Arc<NodePorts>>>,
 }
@@ -293,8 +289,7 @@ impl Fleet {
         Fleet {
             prompts: Arc::new(login::LoginPrompts::new(asker)),
             hosts: Mutex::default(),
-            private_dir: Mutex::default(),
-            next_serial: AtomicU64::new(0),
+            masters: Mutex::default(),
             inventory_id: Mutex::default(),
             node_ports: Mutex::default(),
         }
@@ -425,70 +420,13 @@ impl Fleet {
                 host.close().await;
             }
         }
-        if let Some(dir) = self.private_dir.lock().take() {
-            let _ = std::fs::remove_dir_all(dir);
-        }
+        self.masters.lock().take();
     }
 
     fn new_connection_files(&self) -> Result<master::ConnectionFiles, HostError> {
-        let (dir, serial) = (self.private_dir()?, self.next_serial.fetch_add(1, Ordering::Relaxed));
-        Ok(master::ConnectionFiles { dir, serial })
-    }
-
-    /// Returns the directory for the masters' sockets, creating it on first use. Only this user can enter it,
-    /// because access to a master's socket gives access to the host.
-    fn private_dir(&self) -> Result<PathBuf, HostError> {
-        let mut present = self.private_dir.lock();
-        if let Some(dir) = present.as_ref() {
-            return Ok(dir.clone());
-        }
-        let name = format!("dkc-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
-        let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-        let fits = |dir: &PathBuf| {
-            is_private(dir) && dir.as_os_str().len() + name.len() + 8 <= SOCKET_PATH_MAX_BYTES
-        };
-        let dir = runtime.filter(fits).unwrap_or_else(|| PathBuf::from("/tmp")).join(name);
-        let created = DirBuilder::new().mode(0o700).create(&dir);
-        created.map_err(|source| HostError::Here { what: format!("make {}", dir.display()), source })?;
-        *present = Some(dir.clone());
-        Ok(dir)
-    }
-}
-
-/// Returns whether this user owns the directory and no other user can write to it.
-fn is_private(dir: &Path) -> bool {
-    std::fs::metadata(dir).is_ok_and(|found| {
-        found.is_dir() && found.uid() == nix::unistd::geteuid().as_raw() && found.mode() & 0o022 == 0
-    })
-}
-
-impl Drop for Fleet {
-    /// Cleans up if `close` was not called. Masters also exit on their own after their idle time.
-    fn drop(&mut self) {
-        if let Some(dir) = self.private_dir.get_mut().take() {
-            master::end_masters_in(&dir);
-            let _ = std::fs::remove_dir_all(dir);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
-    use super::is_private;
-
-    #[test]
-    fn ssh_control_sockets_need_a_directory_that_others_cannot_write_to() {
-        let dir = tempfile::tempdir().unwrap();
-        let check = |mode: u32, want: bool| {
-            std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(mode)).unwrap();
-            assert_eq!(is_private(dir.path()), want, "{mode:o}");
-        };
-        check(0o700, true);
-        check(0o755, true);
-        check(0o770, false);
-        check(0o707, false);
-        assert!(!is_private(&dir.path().join("missing")));
+        let mut masters = self.masters.lock();
+        let failed = |source| HostError::Here { what: "make a directory for ssh".into(), source };
+        let present = masters.take().map_or_else(Masters::new, Ok).map_err(failed)?;
+        Ok(master::ConnectionFiles(masters.insert(present).new_socket()))
     }
 }

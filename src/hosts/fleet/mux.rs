@@ -17,13 +17,8 @@ const REQUEST_ID: u32 = 1;
 /// Ends the master that listens on this socket, if there is one.
 pub(crate) async fn terminate(master: &Path) {
     let master = master.to_owned();
-    let _ = tokio::task::spawn_blocking(move || terminate_blocking(&master)).await;
-}
-
-/// Like [`terminate`], for callers that cannot wait asynchronously.
-pub(crate) fn terminate_blocking(master: &Path) {
     // An error is normal here, because a master may exit before it sends its reply.
-    let _ = send_terminate(master);
+    let _ = tokio::task::spawn_blocking(move || send_terminate(&master)).await;
 }
 
 fn send_terminate(master: &Path) -> io::Result<()> {

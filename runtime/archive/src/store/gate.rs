@@ -19,7 +19,7 @@ const MAKE_PARENT: &str = include_str!("scripts/make_parent.sh");
 #[derive(Debug, Clone, Copy, derive_more::Display)]
 #[display(rename_all = "lowercase")]
 pub(super) enum Verb {
-    /// Keeps a shared connection open until its input ends.
+    /// Waits for the end of its input. A node of 0.5.0 keeps its connection open with it.
     Hold,
     /// Prints `yes` and the file's content, or `no` if it does not exist.
     Read,

@@ -3,16 +3,15 @@
 //! [`set_second_login`] provides. All scripts of this process share one connection to each host.
 //!
 //! *Invariant:* ssh never prompts, so scheduled backups can use it.
-//!
-//! *Invariant:* a shared connection ends with this process, even if the process is killed.
 
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
+use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
+use dkc_platform::ssh_masters::{Masters, master_command};
 use parking_lot::Mutex;
 
 use super::gate::{self, Verb};
@@ -32,7 +31,6 @@ const OPTIONS: [&str; 8] = [
 /// Maximum number of bytes to read from ssh's standard error.
 const REASON_MAX_BYTES: u64 = 4096;
 const GREETING_MAX_BYTES: usize = 1 << 20;
-const MASTER_SCRIPT: &str = include_str!("scripts/master.sh");
 
 /// On a backup node, this variable names the configuration for ssh, which has the address of its only place.
 pub const SSH_CONFIG_VARIABLE: &str = "DKC_BACKUP_SSH_CONFIG";
@@ -53,7 +51,15 @@ pub fn set_second_login(login: SecondLogin) {
 }
 
 /// One command opens many stores, so the connections belong to the process.
-static MASTERS: Mutex<BTreeMap<Login, Master>> = Mutex::new(BTreeMap::new());
+static CONNECTIONS: Mutex<Option<Connections>> = Mutex::new(None);
+
+struct Connections {
+    masters: Masters,
+    open: BTreeMap<Login, Master>,
+}
+
+/// The socket of a control master, and the destination with which it has logged in.
+type Master = (PathBuf, Vec<String>);
 
 /// The two ways to log in to a host, each as ssh's arguments up to the destination.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,21 +94,67 @@ impl Login {
 
     /// Logs in unless a connection is open, and returns the arguments that make ssh use that connection.
     fn connect(&self) -> io::Result<Vec<String>> {
-        let mut masters = MASTERS.lock();
-        masters.retain(|_, master| master.is_alive());
-        if let Some(master) = masters.get(self) {
-            return Ok(master.client_arguments.clone());
+        let mut all = CONNECTIONS.lock();
+        // The directory of a session is removed at the operator's logout.
+        all.take_if(|all| !all.masters.dir().exists());
+        let known = all.as_ref().and_then(|all| all.open.get(self));
+        // A killed master leaves its socket behind.
+        if let Some(master) = known.filter(|(socket, _)| UnixStream::connect(socket).is_ok()) {
+            return Ok(through(master));
         }
         // The operator's own control master may be the only way into a host that asks for a password.
         let mut check = Ssh::spawn(Command::new("ssh").args(["-O", "check"]).args(&self.plain))?;
         if check.wait_for_exit().is_ok() {
             return Ok(self.plain.clone());
         }
-        let master = match (Master::start(&self.plain), &self.second) {
-            (Err(_), Some(second)) => Master::start(second)?,
-            (first, _) => first?,
+        if all.is_none() {
+            *all = Masters::new().ok().map(|masters| Connections { masters, open: BTreeMap::new() });
+        }
+        // Without a writable directory, each script logs in separately.
+        let Some(Connections { masters, open }) = &mut *all else { return Ok(self.plain.clone()) };
+        let first = log_in(masters, &self.plain);
+        let master = match &self.second {
+            // The root account of a cloud image accepts the key, but runs no commands.
+            Some(second) if !first.as_ref().is_ok_and(runs_commands) => log_in(masters, second)?,
+            _ => first?,
         };
-        Ok(masters.entry(self.clone()).or_insert(master).client_arguments.clone())
+        Ok(through(open.entry(self.clone()).insert_entry(master).get()))
+    }
+}
+
+/// Returns the arguments that make ssh use a master.
+fn through((socket, destination): &Master) -> Vec<String> {
+    let own = ["-o", "ControlMaster=no", "-S", &socket.to_string_lossy()].map(str::to_owned);
+    [&own[..], destination].concat()
+}
+
+fn runs_commands(master: &Master) -> bool {
+    let started =
+        Ssh::spawn(Command::new("ssh").args(OPTIONS).args(through(master)).arg(line_of_script("", &[])));
+    let greet = |mut ssh: Ssh| {
+        // An account that only serves SFTP would wait for its input.
+        drop(ssh.0.stdin.take());
+        ssh.skip_greeting().and_then(|()| ssh.wait_for_exit())
+    };
+    started.and_then(greet).is_ok()
+}
+
+fn log_in(masters: &mut Masters, destination: &[String]) -> io::Result<Master> {
+    let socket = masters.new_socket();
+    // A proxy command keeps standard error open, so a pipe would not end.
+    let log = socket.with_extension("log");
+    let status = master_command(&socket).args(OPTIONS).args(destination).stderr(File::create(&log)?).status();
+    let messages = std::fs::read(&log)?;
+    std::fs::remove_file(log)?;
+    check_exit(status?, &messages).map(|()| (socket, destination.to_vec()))
+}
+
+/// On failure, the error is the last line of ssh's standard error.
+fn check_exit(status: ExitStatus, stderr: &[u8]) -> io::Result<()> {
+    match String::from_utf8_lossy(stderr).lines().rfind(|line| !line.trim().is_empty()) {
+        _ if status.success() => Ok(()),
+        Some(reason) => Err(io::Error::other(reason.trim().to_owned())),
+        None => Err(io::Error::other(format!("ssh ended: {status}"))),
     }
 }
 
@@ -133,48 +185,6 @@ fn line_of_verb(verb: Verb, path: &Path, more: &[&str]) -> String {
     }
 }
 
-/// An SSH control master. Its own session waits for the end of a pipe that only this process holds. If the
-/// host allows no further session, a client logs in separately.
-struct Master {
-    process: Ssh,
-    /// `None` if `/tmp` is not writable. Each client then logs in separately.
-    socket: Option<String>,
-    client_arguments: Vec<String>,
-}
-
-impl Master {
-    fn start(destination: &[String]) -> io::Result<Master> {
-        // `$TMPDIR` may be too long for a socket. Access to the socket gives access to the host.
-        let directory = format!("/tmp/dkc-ssh-{}", uuid::Uuid::new_v4().simple());
-        let is_created = DirBuilder::new().mode(0o700).create(&directory).is_ok();
-        let socket = is_created.then(|| format!("{directory}/master"));
-        let arguments = |role: &str| {
-            let own = ["-o", role, "-o", "ControlPersist=no", "-S", socket.as_deref().unwrap_or("none")];
-            Vec::from_iter(own.into_iter().map(str::to_owned).chain(destination.iter().cloned()))
-        };
-        let client_arguments = arguments("ControlMaster=no");
-        let mut command = Command::new("/bin/sh");
-        command.args(["-c", MASTER_SCRIPT, "dkc", directory.as_str()]).args(OPTIONS);
-        command.args(arguments("ControlMaster=yes")).arg(line_of_verb(
-            Verb::Hold,
-            &gate::place().unwrap_or_default(),
-            &[],
-        ));
-        let mut process = Ssh::spawn(&mut command)?;
-        process.skip_greeting()?;
-        // The master logs each refused session, and a full pipe would stop it.
-        if let Some(mut log) = process.0.stderr.take() {
-            std::thread::spawn(move || io::copy(&mut log, &mut io::sink()));
-        }
-        Ok(Master { process, socket, client_arguments })
-    }
-
-    fn is_alive(&mut self) -> bool {
-        matches!(self.process.0.try_wait(), Ok(None))
-            && self.socket.as_ref().is_none_or(|socket| Path::new(socket).exists())
-    }
-}
-
 /// An ssh process that is killed when this value is dropped.
 pub(super) struct Ssh(pub(super) Child);
 
@@ -200,21 +210,13 @@ impl Ssh {
         Ok(())
     }
 
-    /// Waits for ssh to exit. On failure, the error is the last line of its standard error.
+    /// Waits for ssh to exit.
     pub(super) fn wait_for_exit(&mut self) -> io::Result<()> {
         let mut stderr_text = Vec::new();
         if let Some(stderr) = self.0.stderr.take() {
             stderr.take(REASON_MAX_BYTES).read_to_end(&mut stderr_text)?;
         }
-        let status = self.0.wait()?;
-        if status.success() {
-            return Ok(());
-        }
-        let stderr_text = String::from_utf8_lossy(&stderr_text);
-        Err(match stderr_text.lines().rfind(|line| !line.trim().is_empty()) {
-            Some(reason) => io::Error::other(reason.trim().to_owned()),
-            None => io::Error::other(format!("ssh ended: {status}")),
-        })
+        check_exit(self.0.wait()?, &stderr_text)
     }
 }
 
