@@ -48,6 +48,20 @@ pub(crate) fn ambiguous(words: &[String], context: &Context) -> Option<CommandEr
     })
 }
 
+/// Returns the error of a line such as `data shop export --wrong`, whose mistake is not the name that `error`
+/// takes for an unknown command.
+pub(crate) fn other_mistake(
+    words: &[String],
+    context: &Context,
+    error: &CommandError,
+) -> Option<CommandError> {
+    let [verb, name, rest @ ..] = words else { return None };
+    let app = applications::named(&context.inventory, context.cluster.as_ref(), name).pop()?;
+    let scope = split(&format!("-n {} --namespace {}", app.cluster, app.namespace));
+    let other = read_literally(&[std::slice::from_ref(verb), &scope, rest].concat(), context).err()?;
+    (error.code == &codes::UNKNOWN_COMMAND && other.code == &codes::USAGE).then_some(other)
+}
+
 /// Returns the line with the application's name replaced. `read` reads a line with all its short forms.
 pub(crate) fn read(
     words: &[String],

@@ -41,7 +41,8 @@ pub(crate) fn read(words: &[String], context: &Context) -> Result<Reading, Comma
         let reading = application::read(words, context, |line| read(line).ok());
         reading.ok_or_else(|| {
             let about_name = application::unknown(words, context);
-            about_name.or_else(|| application::ambiguous(words, context)).unwrap_or(error)
+            let about_name = about_name.or_else(|| application::ambiguous(words, context));
+            about_name.or_else(|| application::other_mistake(words, context, &error)).unwrap_or(error)
         })
     };
     read(words)
