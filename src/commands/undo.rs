@@ -18,7 +18,7 @@ use crate::words::syntax::{Shape, Syntax};
 #[command(after_help = "EXAMPLES\n  undo\n  undo --to 12\n  undo --broken")]
 #[command(add = syntax())]
 pub struct Args {
-    /// Generation to restore (default: the previous one)
+    /// Generation to restore (default: the newest one with other settings)
     #[arg(long, value_name = "GENERATION")]
     pub to: Option<Generation>,
     /// Replace an unreadable inventory file with the last one that dkc saved; the broken file is kept
@@ -36,9 +36,15 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
         return replace_broken(session, &locked, args.to);
     }
     let current = locked.load()?;
+    let differs = |kept| {
+        let earlier = restored(session, kept, &current).ok();
+        earlier.is_none_or(|earlier| Inventory { generation: current.generation, ..earlier } != current)
+    };
     let target = match args.to {
         Some(generation) => generation,
-        None => newest_generation(session, |kept| kept < current.generation)?,
+        // A plan saves its edit, and then the record of its deploy, which no undo reverts.
+        None => newest_generation(session, |kept| kept < current.generation && differs(kept))
+            .or_else(|_| newest_generation(session, |kept| kept < current.generation))?,
     };
     let earlier = restored(session, target, &current)?;
     let inventory = Inventory { generation: current.generation.next(), ..earlier };

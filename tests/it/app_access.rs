@@ -75,6 +75,9 @@ fn a_new_redis_application_has_a_password_unless_it_is_declined() {
         .says(advice);
     assert_eq!(connection(&loopback, advice)["test"], "passed");
     loopback.dkc("check").never_says("every user of the host");
+    loopback.ok("undo");
+    loopback.dkc("apply config --dry-run").ok().says("serves {blog} without a password");
+    loopback.ok("undo");
     for (name, protocol) in [("site", "redis"), ("site-2", "memcache")] {
         let listen = format!("127.0.0.1:{}", free_port());
         loopback.ok(&format!(
