@@ -188,6 +188,16 @@ fn a_copy_touches_neither_another_application_nor_the_primary_of_its_source() {
     loopback.ok("data migrate --namespace site --from c0/old --confirm c0");
     loopback.dkc("data --namespace site print own:key").ok().says("old");
     loopback.dkc("data --namespace site-2 print own:key").ok().says("site-2");
+    let pair = format!(
+        "register pair --id 0 --spread --protocol redis --namespace web --listen 127.0.0.1:{}",
+        free_port()
+    );
+    loopback.ok(&pair);
+    loopback.ok(&format!("register pair --id 0 --namespace web-2 --listen 127.0.0.1:{}", free_port()));
+    loopback
+        .dkc("data migrate --namespace web --from c0/old --confirm c0")
+        .says("web-2, which is another application");
+    loopback.ok("deploy --yes");
     loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", free_port()));
     loopback.dkc("data migrate -n c0 --namespace site --from c1 --confirm c0").says("a part of its source");
 }

@@ -180,10 +180,14 @@ fn databases(
     let (sources, targets) = (origin.databases(inventory), target.databases(inventory));
     let is_served =
         |name: &Namespace| inventory.pairs_of(&target.cluster).any(|pair| pair.namespace == *name);
+    // `{pages}-2` can only be a database, but `pages-2` with a pair may be an application.
+    let is_namesake = |name: &Namespace| *name != target.namespace && name.tag().is_none();
     for to in &targets {
         let owner = match () {
             () if is_same_store && sources.contains(to) => "a part of its source",
-            () if is_served(to) && !is_served(&target.namespace) => "another application",
+            () if is_served(to) && (!is_served(&target.namespace) || is_namesake(to)) => {
+                "another application"
+            }
             () => continue,
         };
         return Err(
