@@ -61,7 +61,9 @@ fn one_command_connects_an_application_and_its_password_rotates_on_all_hosts() {
     assert_eq!([field(&first, "namespace"), field(&first, "test")], ["{shop}", "tls_only"]);
     assert!(first["password"].is_null() && accepts(&first, old));
     loopback.ok(&format!("{register} --dry-run --exit-code"));
-    let namesake = loopback.exits("register app shop --on 127.0.0.1 --spread --dry-run --exit-code", 10);
+    loopback.dkc("register app shop --on 127.0.0.1 --spread --dry-run").says("shop would be empty");
+    let namesake =
+        loopback.exits("register app shop --on 127.0.0.1 --memcached --spread --dry-run --exit-code", 10);
     assert!(namesake.contains("shop is a second application"), "{namesake}");
 
     // Both hosts are this machine, so the second needs another address.

@@ -294,7 +294,7 @@ pub(crate) async fn register(session: &mut Session, args: RegisterArgs) -> Resul
         return Err(CommandError::usage("an application for memcached needs another name than default")
             .next("help register app"));
     }
-    warn_of_namesake(session, &inventory, &args.named.app, &app);
+    check_namesake(session, &inventory, &args.named.app, &app, args.memcached)?;
     let wanted = args.new_hosts.applied_to_all(destinations(&inventory, &args.hosts)?);
     if wanted.is_empty() || wanted.iter().any(|host| host.node_port.is_some()) {
         return Err(CommandError::usage("--on needs hosts without ports")
@@ -380,15 +380,32 @@ pub(crate) async fn modify(session: &mut Session, args: ModifyArgs) -> Result<()
     rollout.run(session, edited, observed).await
 }
 
-/// Warns if `app` is new, and the same name is in use with the other layout.
-fn warn_of_namesake(session: &Session, inventory: &Inventory, name: &Namespace, app: &App) {
+/// Refuses a new application whose name is in use with the other layout, because the name would then lead to
+/// its empty namespace. A cache for memcached may share the name of a Redis application.
+fn check_namesake(
+    session: &Session,
+    inventory: &Inventory,
+    name: &Namespace,
+    app: &App,
+    is_memcached: bool,
+) -> Result<(), CommandError> {
     for namespace in one_slot(name.clone()).into_iter().chain([name.clone()]) {
         let other = App { cluster: app.cluster.clone(), namespace };
-        if app.pairs(inventory).is_empty() && !other.pairs(inventory).is_empty() {
-            let (new, old) = (&app.namespace, &other.namespace);
-            session.ui.warn(&format!("{new} is a second application, without the keys or password of {old}"));
+        let (new, old) = (&app.namespace, &other.namespace);
+        match other.protocol(inventory).filter(|_| app.pairs(inventory).is_empty()) {
+            Some(protocol) if (protocol == Protocol::Memcache) == is_memcached => {
+                let message =
+                    format!("the application {name} has its keys in {old}, and {new} would be empty");
+                return Err(CommandError::unchanged(&codes::REFUSED, message)
+                    .next("choose another name, or change its layout: help modify namespace"));
+            }
+            Some(_) => session
+                .ui
+                .warn(&format!("{new} is a second application, without the keys or password of {old}")),
+            None => {}
         }
     }
+    Ok(())
 }
 
 /// Returns the commands that remove the edit's new pairs and slaves, if it has any.
