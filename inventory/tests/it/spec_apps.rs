@@ -72,6 +72,7 @@ fn a_quota_counts_the_databases_unless_it_is_older_or_another_pair_names_one() {
             &app(name),
             None,
             Some(edit::parse_app_quota(typed).unwrap()),
+            false,
         )
         .inventory
     };

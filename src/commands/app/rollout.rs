@@ -9,6 +9,7 @@ use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::planning::{self, InactiveSlaves, SlavesRequest};
 use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::yaml::FileVersion;
 use dkc_kv::quota::Quota;
 
 use super::connections::{Connections, Login};
@@ -55,7 +56,15 @@ impl Rollout {
                 edited = pinned;
                 observed.hosts.extend(of_partner.hosts);
             }
-            let limited = edit::set_app_quota(&edited.inventory, &observed, &app, partner.as_ref(), quota);
+            let has_old_shell = session.store.file_version() == FileVersion::One;
+            let limited = edit::set_app_quota(
+                &edited.inventory,
+                &observed,
+                &app,
+                partner.as_ref(),
+                quota,
+                has_old_shell,
+            );
             edited = edited.and(limited);
             clusters.extend(partner);
         }

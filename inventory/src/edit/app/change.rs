@@ -41,13 +41,15 @@ pub fn parse_app_quota(text: &str) -> Result<Quota, String> {
 
 /// Sets or removes the quota of the application's namespace, and keeps all other quotas. The cluster's
 /// standby or primary, `partner`, gets the same one, because either may serve the application. A new quota
-/// counts all databases. An existing one is widened only on request, because it may evict their keys.
+/// counts all databases, unless a shell of 0.5.0, which cannot read that, may use the inventory.
+/// An existing one is widened only on request, because it may evict their keys.
 pub fn set_app_quota(
     inventory: &Inventory,
     observed: &ObservedState,
     app: &App,
     partner: Option<&ClusterName>,
     quota: Option<Quota>,
+    has_old_shell: bool,
 ) -> EditOutcome {
     let (mut after, mut lines, name) = (inventory.clone(), Vec::new(), &app.namespace);
     let present = inventory.quotas_of(&app.cluster).remove(name);
@@ -60,7 +62,7 @@ pub fn set_app_quota(
         (!app.owns_databases(inventory, observed)).then_some("a pair or a token names another one")
     };
     let quota = quota.map(|typed| {
-        let is_wanted = typed.all_databases || present.is_none_or(|old| old.all_databases);
+        let is_wanted = typed.all_databases || present.map_or(!has_old_shell, |old| old.all_databases);
         Quota { all_databases: obstacle.is_none() && is_wanted, ..typed }
     });
     for cluster in partner.into_iter().chain([&app.cluster]) {
