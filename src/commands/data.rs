@@ -414,7 +414,15 @@ pub(crate) async fn run(session: &mut Session, mut args: Args) -> Result<(), Com
         (Some(command), namespace) => (command, namespace),
     };
     let mut server = Server::find(session, cluster.clone(), namespace).await?;
+    let is_load = matches!(command, DataCommand::Import(_) | DataCommand::Migrate(_));
+    if is_load {
+        server.check_not_fenced(&inventory).await?;
+    }
     let result = run_command(session, &mut server, command, is_namespace_chosen).await;
+    // The error of a load says how much it has stored, so it stays.
+    if result.as_ref().is_err_and(|error| error.code == &codes::DATA_REFUSED) && !is_load {
+        server.check_not_fenced(&inventory).await?;
+    }
     let is_miss = |error: &CommandError| error.code == &codes::NO_KEY;
     if server.has_missed || result.as_ref().is_err_and(is_miss) {
         namespaces::note_miss(session, &cluster, &server.namespace);

@@ -227,7 +227,11 @@ fn check_applications(
     namespaces: &[Namespace],
 ) -> Result<(), CommandError> {
     let earlier = enrolled::granted(inventory, observed, cluster).concat();
-    let missed = |name| Some((name, applications::missed_by(inventory, cluster, name)?));
+    let partner = RingFacts::of(inventory, observed, cluster).and_then(|ring| ring.partner(inventory));
+    let missed = |name| {
+        let mut clusters = [cluster].into_iter().chain(partner);
+        Some((name, clusters.find_map(|cluster| applications::missed_by(inventory, cluster, name))?))
+    };
     let Some((name, (application, own))) =
         namespaces.iter().filter(|name| !earlier.contains(name)).find_map(missed)
     else {

@@ -284,3 +284,15 @@ fn a_socket_takes_its_group_from_its_directory_under_both_kinds_of_systemd() {
         ping_as("nobody").says("Permission denied");
     }
 }
+
+#[test]
+fn a_standby_does_not_open_the_keys_that_its_primary_protects() {
+    let loopback = Loopback::running(1);
+    connection(&loopback, &format!("register app shop --on 127.0.0.1 --listen {}", free_port()));
+    loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", free_port()));
+    let open = format!("register app shop -n c1 --on 127.0.0.1 --listen {} --no-password --yes", free_port());
+    assert_ne!(loopback.dkc(&open).says("password").status, 0);
+    loopback.ok("register slave --cluster c1 --host 127.0.0.1 --id 7");
+    loopback.ok(&format!("register pair --id 7 --namespace {{shop}} --listen 127.0.0.1:{}", free_port()));
+    loopback.dkc("deploy -n c1 --yes").exits(5).says("serves {shop} without a password");
+}

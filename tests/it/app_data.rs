@@ -168,7 +168,16 @@ fn every_command_that_takes_an_applications_name_has_its_three_databases() {
     has_all(&live, "the change of layout");
     loopback.dkc("status -n c0").says("namespace shop with its databases");
     loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", free_port()));
-    loopback.ok("--yes -c 'standby promote c1; replace c0 c1'");
+    loopback.ok("standby promote c1 --yes");
+    for line in ["data shop count".to_owned(), format!("data shop import {json} --dry-run")] {
+        loopback.dkc(&line).exits(1).says("its keys are now in c1").says("replace c0 c1");
+    }
+    loopback.dkc("data --app shop -n c1 export").ok().says("a:15");
+    loopback.dkc("data -n c1 --namespace copy set k v").says("has its keys in {copy}");
+    let register = format!("--on 127.0.0.1 --listen {} --no-password --yes", free_port());
+    loopback.dkc(&format!("register app shop-3 --spread -n c1 {register}")).says("a Redis database of shop");
+    loopback.dkc(&format!("register app late -n c0 {register}")).says("c1 has replaced it");
+    loopback.ok("replace c0 c1 --yes");
     has_all(&live, "the promotion");
     assert_eq!(usage(&loopback, "shop").len(), 3);
     // The change of layout has given the two rings different versions.

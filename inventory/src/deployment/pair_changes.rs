@@ -25,8 +25,8 @@ pub(crate) fn pair_changes(before: &[Pair], after: &[Pair]) -> Vec<String> {
 
 fn differences(old: &Pair, new: &Pair) -> impl Iterator<Item = String> + use<> {
     let password = match (old.password_sha256, new.password_sha256) {
-        (Some(_), None) => Some("loses its password and TLS"),
-        (None, Some(_)) => Some("gets a password and TLS"),
+        (Some(_), None) => Some("loses its password"),
+        (None, Some(_)) => Some("gets a password and offers TLS"),
         (before, after) if before != after => Some("gets another password"),
         _ if old.old_password_sha256 == new.old_password_sha256 => None,
         _ if new.old_password_sha256.is_none() => Some("drops its old password"),
@@ -74,7 +74,7 @@ mod tests {
         let before = [pair("/a", "shop", &["new", "old"])];
         for (after, want) in [
             (before[0].clone(), ""),
-            (pair("/a", "shop", &[]), "/a loses its password and TLS"),
+            (pair("/a", "shop", &[]), "/a loses its password"),
             (pair("/a", "shop", &["third"]), "/a gets another password"),
             (pair("/a", "shop", &["new"]), "/a drops its old password"),
             (pair("/a", "web", &["new", "old"]), "/a serves web and no longer sees the keys of shop"),

@@ -192,8 +192,15 @@ pub(crate) async fn refuse_empty_twin(
     namespace: &Namespace,
 ) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
-    let Some((name, own)) = applications::missed_by(&inventory, cluster, namespace) else { return Ok(()) };
+    let missed_in = |cluster: &ClusterName| applications::missed_by(&inventory, cluster, namespace);
+    let has_pair = inventory.pairs_of(cluster).any(|pair| pair.namespace == *namespace);
+    if has_pair || inventory.clusters.keys().all(|other| missed_in(other).is_none()) {
+        return Ok(());
+    }
     let mut server = Server::find(session, cluster.clone(), namespace.clone()).await?;
+    // After a promotion, the applications still have their pairs in the former primary.
+    let of_partner = server.pairing(&inventory).await.and_then(|(_, partner)| missed_in(&partner));
+    let Some((name, own)) = missed_in(cluster).or(of_partner) else { return Ok(()) };
     if !server.filled_databases(&inventory).await?.is_empty() {
         return Ok(());
     }

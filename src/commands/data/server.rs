@@ -10,6 +10,7 @@ use dkc_archive::twins::Moves;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::config::{DATABASES, Protocol};
 use dkc_cluster::control::{Cause, ControlReply, ControlRequest, DataRequest, VERSION_WORD, layout_record};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest};
 use dkc_cluster::layout::{LayoutRecord, LayoutRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
@@ -145,6 +146,30 @@ impl Server {
         let is_memcached =
             pairs().next().is_some() && pairs().all(|pair| pair.protocol == Protocol::Memcache);
         self.namespace.databases().take(if is_memcached { 1 } else { DATABASES as usize }).collect()
+    }
+
+    /// Returns the cluster's role and its registered standby or primary, if it has one.
+    pub(crate) async fn pairing(&mut self, inventory: &Inventory) -> Option<(ClusterRole, ClusterName)> {
+        if inventory.clusters.len() < 2 {
+            return None;
+        }
+        let reply = self.request_unchecked(&FeedRequest::Role.to_control(), DATA_TIMEOUT).await.ok()?;
+        let FeedReply::Role(view) = FeedReply::of_control(reply) else { return None };
+        let (partner, _) = inventory.clusters.iter().find(|(_, other)| Some(other.id) == view.partner)?;
+        Some((view.role, partner.clone()))
+    }
+
+    /// Fails if a promotion has fenced the cluster. The shell does not follow to the new primary by itself,
+    /// because a command that was meant for the old data would change the live data.
+    pub(crate) async fn check_not_fenced(&mut self, inventory: &Inventory) -> Result<(), CommandError> {
+        let Some((ClusterRole::Fenced, primary)) = self.pairing(inventory).await else { return Ok(()) };
+        let old = &self.cluster;
+        Err(refused(format!("{old} is fenced, and its keys are now in {primary}"))
+            .next(format!(
+                "data -n {primary} --namespace {} count     (reaches the keys)",
+                word(self.namespace.as_str())
+            ))
+            .also(format!("replace {old} {primary}     (gives {primary} the applications of {old})")))
     }
 
     /// Returns whether the namespace's Redis databases certainly belong to its application.

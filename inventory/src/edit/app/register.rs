@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 use dkc_base::ordering::Gather;
 use dkc_cluster::config::{Emulation, Pair, PairCertificate, PasswordHash, Protocol};
+use dkc_cluster::feed::ClusterRole;
 use dkc_kv::quota::Limit;
 
 use super::App;
@@ -14,6 +15,7 @@ use crate::edit::pair::{check_free, check_protection, database_notes, is_same_li
 use crate::edit::slave::{RegisterSlave, register_slave};
 use crate::edit::{EditError, EditOutcome, UuidSource, check_listen};
 use crate::facts::observed::ObservedState;
+use crate::facts::ring_facts::RingFacts;
 use crate::wanted::model::Inventory;
 use crate::wanted::protection::has_database;
 
@@ -150,8 +152,19 @@ fn new_pair(
         certificate: request.certificate.clone().map(Box::new),
         ..Pair::new(listen.unwrap_or_else(free), protocol, app.namespace.clone())
     };
-    check_own_keys(inventory, &app.cluster, &pair)?;
-    check_protection(inventory, &app.cluster, &pair)?;
+    let ring = RingFacts::of(inventory, observed, &app.cluster);
+    let partner = ring.as_ref().and_then(|ring| ring.partner(inventory));
+    let is_fenced =
+        ring.as_ref().and_then(RingFacts::standby).is_some_and(|it| it.role == ClusterRole::Fenced);
+    if let Some(primary) = partner.filter(|_| is_fenced) {
+        let rule = format!("{primary} has replaced it, so register a new application with -n {primary}");
+        return Err(EditError::BadValue { what: format!("cluster {}", app.cluster), rule });
+    }
+    // A standby has the same keys as its primary.
+    for cluster in [&app.cluster].into_iter().chain(partner) {
+        check_own_keys(inventory, cluster, &pair)?;
+        check_protection(inventory, cluster, &pair)?;
+    }
     Ok(pair)
 }
 

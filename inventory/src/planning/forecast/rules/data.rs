@@ -1,8 +1,12 @@
 //! Requires the confirmation word for a plan that deletes data, or leaves it out of reach or unprotected.
 
+use std::cell::LazyCell;
+
+use dkc_base::ids::ClusterName;
 use dkc_cluster::config::{NodeConfig, Pair, paths};
 
 use super::{RuleInputs, Verdict};
+use crate::facts::ring_facts::RingFacts;
 use crate::planning::{HostAction, Step};
 use crate::wanted::model::NodeName;
 use crate::wanted::protection::is_protected;
@@ -46,19 +50,28 @@ fn pair_losses(case: &RuleInputs<'_>, step: &Step) -> Option<Vec<String>> {
         }
     }
     let is_same = |old: &Pair, new: &Pair| (&old.listen, &old.namespace) == (&new.listen, &new.namespace);
-    let was_open = |new: &Pair| before.iter().any(|old| is_same(old, new) && old.password_sha256.is_none());
-    let all_before = std::cell::LazyCell::new(|| {
-        let slaves = case.inventory.nodes_of(name).into_iter().filter(|node| !node.is_server());
+    // A standby has the same keys, and the slaves of a former primary still reach them.
+    let partner =
+        RingFacts::of(case.inventory, case.observed, name).and_then(|it| it.partner(case.inventory));
+    let pairs_of = |cluster: &ClusterName| {
+        let slaves = case.inventory.nodes_of(cluster).into_iter().filter(|node| !node.is_server());
         Vec::from_iter(slaves.flat_map(|slave| deployed_pairs(case, &slave)))
-    });
-    for new in after.pairs().iter().filter(|new| new.password_sha256.is_none() && !was_open(new)) {
+    };
+    let (all_before, of_partner) =
+        (LazyCell::new(|| pairs_of(name)), LazyCell::new(|| partner.map(pairs_of).unwrap_or_default()));
+    let was_open =
+        |new: &Pair, all: &[Pair]| all.iter().any(|old| is_same(old, new) && old.password_sha256.is_none());
+    for new in after.pairs().iter().filter(|new| new.password_sha256.is_none() && !was_open(new, &before)) {
         // A pair that has moved to another address succeeds the old one too.
         let succeeds = |old: &Pair| {
             old.password_sha256.is_some()
                 && old.namespace == new.namespace
                 && (old.listen == new.listen || after.pairs().iter().all(|it| !is_same(old, it)))
         };
-        if before.iter().any(succeeds) || is_protected(all_before.iter(), &new.namespace) {
+        if before.iter().any(succeeds)
+            || is_protected(all_before.iter(), &new.namespace)
+            || (is_protected(of_partner.iter(), &new.namespace) && !was_open(new, &of_partner))
+        {
             lines.push(format!("{} of {node} serves {} without a password", new.listen, new.namespace));
         }
     }
