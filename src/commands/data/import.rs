@@ -9,20 +9,17 @@
 //! *Invariant:* data that is not stored is always reported.
 
 mod batches;
+mod quotas;
 mod room;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dkc_archive::import::{Batch, Files, ImportError, ImportLimits, Source};
+use dkc_archive::import::{Batch, Checked, Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::Namespace;
-use dkc_base::ordering::Gather;
-use dkc_base::text::join;
-use dkc_base::units::format_size;
-use dkc_kv::quota::{Limit, Policy, Quotas};
-use dkc_platform::retry::Retry;
 
 use self::batches::Import;
+use self::quotas::{count_evictions, warn_of_quotas};
 use self::room::RoomCheck;
 use super::Server;
 use super::redis::libraries::{self, Existing};
@@ -34,10 +31,6 @@ use crate::ui::numbers;
 
 /// Time allowed for one batch, long enough for slow disks and a slow link.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Eviction runs in the background. After an import, it is observed at this interval until it pauses, and at
-/// most this often.
-const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
-const EVICTION_POLLS_MAX: u32 = 10;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -76,37 +69,14 @@ pub(crate) async fn run(
         let mut reader = files.reader().map_err(unchanged_error)?;
         choose_namespace(session, server, &mut files.source(&mut *reader), is_namespace_chosen).await?;
     }
-    // The check assumes that the target has its databases, and tells whether that matters.
-    let all = Vec::from_iter(server.namespace.databases());
-    let mut checked = files.check(&all).map_err(unchanged_error)?;
-    let mut has_databases = false;
-    if checked.as_ref().is_some_and(|it| it.has_other_databases) {
-        has_databases = server.owns_databases(session).await?;
-        if !has_databases {
-            checked = files.check(&all[..1]).map_err(unchanged_error)?;
-        }
-    }
+    let checked = check_files(session, server, &mut files).await?;
     let (total, bound) = (checked.as_ref().map_or(0, |it| it.records), checked.as_ref().map(|it| &it.growth));
     files.notes.iter().for_each(|note| session.ui.warn(note));
     let mut reader = files.reader().map_err(unchanged_error)?;
     let mut source = files.source(&mut *reader);
     let origin = choose_namespace(session, server, &mut source, is_namespace_chosen).await?;
     let target = target_text(&server.namespace, origin.as_ref());
-    if checked.is_none() && args.database.is_none() {
-        has_databases = server.owns_databases(session).await?;
-    }
-    let databases =
-        Vec::from_iter(server.namespace.databases().take(if has_databases { usize::MAX } else { 1 }));
-    if let Some((number, own)) =
-        args.database.and_then(|it| Some((it, server.namespace.database(it as u32).ok()?)))
-        && number > 0
-        && server.namespace.as_database().is_none()
-    {
-        let (target, own) = (&server.namespace, word(own.as_str()));
-        session.ui.warn(&format!(
-            "the keys go to database 0 of {target}; for its database {number}, write --namespace {own}"
-        ));
-    }
+    let databases = target_databases(session, server, &args, checked.as_ref()).await?;
     let evicting = warn_of_quotas(session, server, &databases)?;
     let may_evict = !evicting.is_empty();
     source.set_target(&databases);
@@ -189,6 +159,43 @@ pub(crate) async fn run(
         .causes(left_out))
 }
 
+/// Validates a file. Its other databases count only if the target has them. Returns `None` for a pipe.
+async fn check_files(
+    session: &Session,
+    server: &Server,
+    files: &mut Files,
+) -> Result<Option<Checked>, CommandError> {
+    let all = Vec::from_iter(server.namespace.databases());
+    let checked = files.check(&all).map_err(unchanged_error)?;
+    if checked.as_ref().is_some_and(|it| it.has_other_databases) && !server.owns_databases(session).await? {
+        return files.check(&all[..1]).map_err(unchanged_error);
+    }
+    Ok(checked)
+}
+
+/// Returns the namespaces that can get records, beginning with database 0.
+async fn target_databases(
+    session: &Session,
+    server: &Server,
+    args: &Args,
+    checked: Option<&Checked>,
+) -> Result<Vec<Namespace>, CommandError> {
+    let (target, mut all) = (&server.namespace, Vec::from_iter(server.namespace.databases()));
+    if let Some(number @ 1..) = args.database.filter(|_| target.as_database().is_none())
+        && let Some(own) = all.get(number as usize).map(|own| word(own.as_str()))
+    {
+        session.ui.warn(&format!(
+            "the keys go to database 0 of {target}; for its database {number}, write --namespace {own}"
+        ));
+    }
+    let has_all = match checked {
+        Some(file) => file.has_other_databases,
+        None => args.database.is_none() && server.owns_databases(session).await?,
+    };
+    all.truncate(if has_all { usize::MAX } else { 1 });
+    Ok(all)
+}
+
 /// Loads the file's function libraries. Returns a message for each library that was not loaded.
 async fn load_libraries(
     session: &mut Session,
@@ -226,59 +233,6 @@ async fn check_room(
     Ok((total, room.replaced))
 }
 
-/// Warns of each quota that counts one of the databases. Returns the names of those that evict keys.
-fn warn_of_quotas(
-    session: &Session,
-    server: &Server,
-    databases: &[Namespace],
-) -> Result<Vec<Namespace>, CommandError> {
-    let quotas = super::namespaces::quotas(&session.inventory()?, &server.cluster);
-    let limits = databases.iter().filter_map(|database| Limit::of(database, &quotas));
-    let mut own: Quotas = limits.map(|limit| (limit.name().clone(), limit.quota)).gather();
-    for (name, quota) in &own {
-        let effect = match quota.policy {
-            Policy::Lru => "keys are evicted, including those that it has now",
-            Policy::Ttl => "expiring keys are evicted, or writes are refused",
-            Policy::Refuse => "writes are refused",
-        };
-        let size = format_size(quota.bytes_max);
-        session
-            .ui
-            .warn(&format!("namespace {name} has a quota of {size}; if the import exceeds it, {effect}"));
-    }
-    own.retain(|_, quota| quota.policy != Policy::Refuse);
-    Ok(own.into_keys().collect())
-}
-
-/// Describes the keys that were evicted since their total was `before`, if any.
-async fn count_evictions(
-    session: &Session,
-    server: &Server,
-    evicting: &[Namespace],
-    before: Option<u64>,
-) -> Option<String> {
-    let (cluster, namespace) = (&server.cluster, join(evicting, " or "));
-    let mut after = None;
-    // The poll that returned `before` counts as the first attempt.
-    let mut retry = Retry::times(1 + EVICTION_POLLS_MAX, EVICTION_INTERVAL);
-    while retry.pause().await {
-        let earlier = std::mem::replace(&mut after, evicted_count(session, server, evicting).await);
-        if after == earlier || session.interrupt.is_requested() {
-            break;
-        }
-    }
-    match before.zip(after).and_then(|(before, after)| after.checked_sub(before)) {
-        Some(0) => None,
-        Some(keys) => Some(format!(
-            "the quota of namespace {namespace} has evicted {} during the import",
-            numbers::count(keys, "key")
-        )),
-        None => Some(format!(
-            "the servers did not all report how many keys were evicted; see status cluster -n {cluster}"
-        )),
-    }
-}
-
 /// Directs the import to the namespace that an export names, unless the operator has chosen one. Returns the
 /// export's namespace.
 async fn choose_namespace(
@@ -288,9 +242,10 @@ async fn choose_namespace(
     is_chosen: bool,
 ) -> Result<Option<Namespace>, CommandError> {
     let origin = source.namespace().map_err(unchanged_error)?;
+    let is_database = origin.as_ref().and_then(|it| it.number_in(&server.namespace)).is_some_and(|it| it > 0);
     match &origin {
         // The export of one database returns to that database.
-        Some(origin) if is_chosen && origin.number_in(&server.namespace).is_some() => {
+        Some(origin) if is_chosen && is_database && server.owns_databases(session).await? => {
             server.namespace = origin.clone();
         }
         _ if is_chosen => {}
