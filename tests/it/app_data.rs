@@ -206,6 +206,10 @@ fn a_copy_touches_neither_another_application_nor_the_primary_of_its_source() {
     loopback
         .dkc("data migrate --namespace web --from c0/old --confirm c0")
         .says("web-2, which is another application");
+    loopback.ok("token issue --namespace docs-2 --yes");
+    loopback
+        .dkc("data migrate --namespace docs --from c0/old --confirm c0")
+        .says("docs-2, which is another application");
     loopback.ok("deploy --yes");
     loopback.ok(&format!("standby create -n c0 --as c1 127.0.0.1:{} --yes", free_port()));
     loopback.dkc("data migrate -n c0 --namespace site --from c1 --confirm c0").says("a part of its source");

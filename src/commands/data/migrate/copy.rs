@@ -23,6 +23,7 @@ use crate::commands::data::export_snapshot::{Snapshot, with_snapshot};
 use crate::commands::data::keys;
 use crate::commands::data::server::{Server, Size, refused};
 use crate::errors::{CommandError, codes, remedy};
+use crate::execution::databases::named_databases;
 use crate::execution::operation::load::LoadTarget;
 use crate::execution::session::Session;
 use crate::ui::numbers;
@@ -91,7 +92,12 @@ pub(super) async fn run(
     // A standby repeats every deletion of its primary.
     let is_same_store =
         origin.cluster == target.cluster || partner == Some(inventory.clusters[&origin.cluster].id);
-    let databases = databases(&inventory, &origin, target, is_same_store)?;
+    // `{pages}-2` can only be a database, but `pages-2` may be an application.
+    let foreign = match target.namespace.tag() {
+        Some(_) => Vec::new(),
+        None => named_databases(session, &target.cluster, &target.namespace).await?,
+    };
+    let databases = databases(&inventory, &origin, target, is_same_store, &foreign)?;
     let filled = origin.filled_databases(&inventory).await?;
     if filled.is_empty() {
         let message = format!("namespace {} of {} has no keys", origin.namespace, origin.cluster);
@@ -176,16 +182,15 @@ fn databases(
     origin: &Server,
     target: &Server,
     is_same_store: bool,
+    foreign: &[Namespace],
 ) -> Result<Vec<Database>, CommandError> {
     let (sources, targets) = (origin.databases(inventory), target.databases(inventory));
     let is_served =
         |name: &Namespace| inventory.pairs_of(&target.cluster).any(|pair| pair.namespace == *name);
-    // `{pages}-2` can only be a database, but `pages-2` with a pair may be an application.
-    let is_namesake = |name: &Namespace| *name != target.namespace && name.tag().is_none();
     for to in &targets {
         let owner = match () {
             () if is_same_store && sources.contains(to) => "a part of its source",
-            () if is_served(to) && (!is_served(&target.namespace) || is_namesake(to)) => {
+            () if foreign.contains(to) || (is_served(to) && !is_served(&target.namespace)) => {
                 "another application"
             }
             () => continue,
