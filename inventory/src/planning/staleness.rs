@@ -30,8 +30,8 @@ use crate::wording::remedy::Remedy;
 pub struct InventoryDigest(String);
 
 impl InventoryDigest {
-    /// Computes the digest of what a plan depends on. Journals store it, so it is taken from the fields of
-    /// the file's version 1.
+    /// Computes a digest of the inventory without its generation and host keys. It covers only the fields of
+    /// file version 1, so that the digests in the journals of 0.5.0 still match.
     pub fn of(inventory: &Inventory) -> InventoryDigest {
         let file = File::new(without_facts(inventory).without_side_fields(), FileVersion::One);
         InventoryDigest(render::digest(&serde_json::to_string(&file).expect("an inventory is plain data")))

@@ -77,7 +77,7 @@ impl OwnCertificate {
     }
 }
 
-/// Also returns the end of the certificate's validity.
+/// Reads and checks the files. Returns the TLS acceptor, and the certificate's expiry in Unix seconds.
 fn load(PairCertificate { cert_file, key_file }: &PairCertificate) -> Result<(TlsAcceptor, i64), String> {
     let key_file = key_file.as_ref().unwrap_or(cert_file);
     let read = |path: &String| std::fs::read(path).map_err(|error| format!("cannot read {path}: {error}"));

@@ -41,8 +41,8 @@ pub fn parse_app_quota(text: &str) -> Result<Quota, String> {
 
 /// Sets or removes the quota of the application's namespace, and keeps all other quotas. The cluster's
 /// standby or primary, `partner`, gets the same one, because either may serve the application. A new quota
-/// counts all databases, unless a shell of 0.5.0, which cannot read that, may use the inventory.
-/// An existing one is widened only on request, because it may evict their keys.
+/// counts all databases. With `has_old_shell` it counts only database 0, because 0.5.0 cannot read `:all`.
+/// An existing quota is widened only on request, because it may evict their keys.
 pub fn set_app_quota(
     inventory: &Inventory,
     observed: &ObservedState,

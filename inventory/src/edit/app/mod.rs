@@ -82,7 +82,8 @@ impl App {
     }
 }
 
-/// Reduces the pairs of one namespace to those of [`App::pairs`].
+/// Selects, from all pairs of one namespace, the ones that its application's URLs name. [`App::pairs`]
+/// gives the rule.
 pub(crate) fn main_pairs(mut pairs: Vec<(SlaveId, &Pair)>) -> Vec<(SlaveId, &Pair)> {
     let rank = |pair: &Pair| (pair.protocol == Protocol::Redis, pair.password_sha256.is_some());
     pairs.retain(|(_, pair)| {

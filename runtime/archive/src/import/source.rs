@@ -19,7 +19,7 @@ use crate::batches::BATCH_BYTES;
 use crate::growth::add_as_new;
 use crate::libraries::Libraries;
 
-/// What a valid file would add.
+/// The number and size of the records that the import of a valid file would store.
 #[derive(Default)]
 pub struct Checked {
     pub records: u64,

@@ -14,7 +14,7 @@ pub(super) struct Import<'s> {
     pub server: &'s mut Server,
     pub args: &'s Args,
     pub existing: Existing,
-    /// The namespace of the present batch, which is a database of the server's.
+    /// The namespace of the present batch, which is one of the target's Redis databases.
     pub namespace: Namespace,
     guard: Option<ImportGuard>,
     /// The last record's key already existed and was kept, so its continuation records are skipped.

@@ -20,7 +20,8 @@ use crate::ui::numbers;
 const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 const EVICTION_POLLS_MAX: u32 = 10;
 
-/// Warns of each quota that counts one of the databases. Returns the names of those that evict keys.
+/// Prints a warning for each quota that limits one of the target's databases. Returns the namespaces whose
+/// quota evicts keys.
 pub(super) fn warn_of_quotas(
     session: &Session,
     server: &Server,
