@@ -8,7 +8,7 @@ use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, EditOutcome, UnregisterCluster, UnregisterPair, UnregisterSlave};
 use dkc_inventory::model::Inventory;
 
-use super::register::{config_target, edit_pair, edit_parameters};
+use super::register::{edit_pair, edit_parameters};
 use super::tls;
 use crate::errors::CommandError;
 use crate::execution::session::Session;
@@ -139,13 +139,11 @@ pub(crate) async fn run(session: &mut Session, args: Args) -> Result<(), Command
             let request = UnregisterPair { id, listen };
             edit_pair(session, None, |inventory| edit::unregister_pair(inventory, &request))
         }
-        Args::Config { named, parameters: unset } => {
-            match config_target(session, &named, !unset.is_empty())? {
-                ConfigTarget::Config(name) if unset.is_empty() => {
-                    session.edit(|inventory| edit::unregister_config(inventory, &name))
-                }
-                target => edit_parameters(session, target, Default::default(), unset),
-            }
+        Args::Config { named: NamedConfig { name }, parameters } if parameters.is_empty() => {
+            session.edit(|inventory| edit::unregister_config(inventory, &name))
+        }
+        Args::Config { named: NamedConfig { name }, parameters } => {
+            edit_parameters(session, ConfigTarget::Config(name), Default::default(), parameters)
         }
     }
 }

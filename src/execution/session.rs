@@ -343,9 +343,9 @@ impl Session {
         }
     }
 
-    /// Resolves a name to a configuration group, or to a cluster if only a cluster has that name. Existing
-    /// scripts pass `-n CLUSTER`.
-    pub(crate) fn config_named(&self, name: &ConfigName) -> Result<ConfigTarget, CommandError> {
+    /// Resolves a name to a configuration group, or to a cluster if only a cluster has that name. Other
+    /// commands name their cluster with `-n` too.
+    fn config_named(&self, name: &ConfigName) -> Result<ConfigTarget, CommandError> {
         let inventory = self.inventory()?;
         let cluster = inventory.clusters.keys().find(|cluster| cluster.as_str() == name.as_str());
         Ok(match cluster.filter(|_| !inventory.configs.contains_key(name)) {

@@ -226,13 +226,12 @@ pub struct NewClusterSettings {
 /// Name of the argument `-n` of commands about configuration groups.
 pub(crate) const CONFIG: &str = "config";
 
-/// A configuration group. Old scripts name a cluster instead, or nothing where there is only one.
+/// A configuration group.
 #[derive(Debug, Clone, Args)]
 pub struct NamedConfig {
     /// Name of the configuration group
-    #[arg(id = CONFIG, short = 'n', long = "name", value_name = "NAME", aliases = ["cluster", "css"],
-        add = crate::words::complete::configs())]
-    pub name: Option<ConfigName>,
+    #[arg(id = CONFIG, short = 'n', long = "name", value_name = "NAME", add = crate::words::complete::configs())]
+    pub name: ConfigName,
 }
 
 /// A configuration group, or one cluster.

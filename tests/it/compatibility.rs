@@ -4,8 +4,8 @@
 //! write_the_compatibility_file_of_a_release`. The file is generated from that commit's manual pages, book
 //! and transcripts, and never changes afterwards.
 //!
-//! If a command line is now refused or has another meaning because its old behaviour was wrong, `CORRECTED`
-//! lists it with the reason.
+//! If a command line is now refused or has another meaning, `CORRECTED` lists it with the reason, and the
+//! changelog has its upgrade step.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -22,7 +22,11 @@ const PROMPT: &str = "(dkc) ";
 const RELEASES: &str = "tests/releases";
 
 /// The prefix of each corrected command line, and the reason why its behaviour has changed.
-const CORRECTED: &[(&str, &str)] = &[];
+const CORRECTED: &[(&str, &str)] = &[
+    ("register config -n c0 ", "it changed a cluster instead of registering a group"),
+    ("use cluster c0; register config ", "the same"),
+    ("show cluster c0 -o yaml", "`config` was a group's name or a copy of `parameters`"),
+];
 
 fn is_corrected(line: &str) -> bool {
     CORRECTED.iter().any(|(begin, _)| line.starts_with(begin))

@@ -28,12 +28,8 @@ pub struct Args {
 
 pub(crate) fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let set = parse_parameters(&args.parameters, &session.context().inventory)?;
-    match target(session, &args.named, !set.is_empty())? {
-        ConfigTarget::Config(name) => {
-            session.edit(|inventory| edit::register_config(inventory, &RegisterConfig { name, set }))
-        }
-        cluster => edit_parameters(session, cluster, set, Vec::new()),
-    }
+    let name = args.named.name;
+    session.edit(|inventory| edit::register_config(inventory, &RegisterConfig { name, set }))
 }
 
 /// Sets and unsets parameters of a configuration group or of a cluster.
@@ -49,23 +45,6 @@ pub(crate) fn edit_parameters(
             edit::modify_cluster(inventory, &ModifyCluster::parameters(name, set, unset))
         }
     })
-}
-
-/// Resolves the target of `register config` and `unregister config`, which is normally a group.
-///
-/// If parameters are given, the target may also be a named cluster or the default cluster. Existing scripts
-/// rely on that.
-pub(crate) fn target(
-    session: &Session,
-    named: &NamedConfig,
-    has_parameters: bool,
-) -> Result<ConfigTarget, CommandError> {
-    match &named.name {
-        Some(name) if has_parameters => session.config_named(name),
-        Some(name) => Ok(ConfigTarget::Config(name.clone())),
-        None if has_parameters => Ok(ConfigTarget::Cluster(session.cluster_name(None)?)),
-        None => Err(CommandError::usage("no configuration group named").next("add -n NAME")),
-    }
 }
 
 /// Splits the values of a cluster's `--config` into a group name and parameters.

@@ -10,7 +10,7 @@ mod namespace_kind;
 pub(crate) mod pair;
 mod slave;
 
-pub(crate) use config::{edit_parameters, parse_config, parse_parameters, target as config_target};
+pub(crate) use config::{edit_parameters, parse_config, parse_parameters};
 pub(super) use namespace_kind::Candidates;
 pub(crate) use pair::{
     CertificateArgs, NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, one_slot, print_password,

@@ -63,12 +63,7 @@ fn fields(name: &ClusterName, cluster: &Cluster) -> Vec<(String, Document)> {
     remove_initial_limits(&mut chosen);
     let set = chosen.iter().map(|(name, value)| field(name, value.clone()));
     let set = (!chosen.is_empty()).then(|| Document::Map(set.collect()));
-    match (&cluster.config, &set) {
-        (Some(config), _) => fields.push(field("config", config.to_string())),
-        // Existing scripts read the parameters of a cluster without a group under `config`.
-        (None, Some(set)) => fields.push(field("config", set.clone())),
-        (None, None) => {}
-    }
+    fields.extend(cluster.config.iter().map(|config| field("config", config.to_string())));
     fields.extend(set.map(|set| field("parameters", set)));
     fields.push(field("server", Document::List(servers.collect())));
     fields
