@@ -260,7 +260,7 @@ fn no_field_about_a_running_cluster_changes_its_type() {
         std::fs::write(SHAPES, known.into_iter().map(|line| line + "\n").collect::<String>())
             .expect("written");
     } else {
-        assert!(text.contains("status host: facts.programs:list\n"), "{SHAPES} is incomplete");
+        assert!(text.contains("status host: facts.programs:map\n"), "{SHAPES} is incomplete");
     }
 }
 

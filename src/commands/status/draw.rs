@@ -286,14 +286,7 @@ impl HostDocument {
     pub(crate) fn new(address: &HostAddress, facts: &HostFacts) -> Self {
         let mut short = facts.clone();
         short.nodes.clear();
-        let mut fields = serde_yaml::to_value(short).ok();
-        if let Some(serde_yaml::Value::Mapping(fields)) = &mut fields {
-            // Existing scripts expect `programs` to be a list of digests, so the sizes go into a separate
-            // field.
-            let digests: Vec<&String> = facts.programs.keys().collect();
-            let sizes = fields.insert("programs".into(), serde_yaml::to_value(digests).unwrap_or_default());
-            fields.insert("program_bytes".into(), sizes.unwrap_or_default());
-        }
+        let fields = serde_yaml::to_value(short).ok();
         HostDocument { hostname: address.to_string(), status: "running".into(), facts: fields }
     }
     pub(crate) fn silent(address: &HostAddress, text: &str) -> Self {
