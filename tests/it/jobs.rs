@@ -94,8 +94,7 @@ fn create(loopback: &Loopback, released: Option<&str>) -> u16 {
 /// all connections in an upgrade. So only the servers are upgraded and rolled back under load, and the jobs
 /// are small.
 fn upgrade_from_release(loopback: &Loopback, port: u16) {
-    // The leaders of 0.4.0 make arq drop jobs.
-    let mut applications = Applications::start(port, "small", &ONE_SLOT_DRIVERS[..4]);
+    let mut applications = Applications::start(port, "small", &ONE_SLOT_DRIVERS);
     for options in ["--hold-formats", "--rollback", ""] {
         loopback.ok(&format!("upgrade -n c0 --without-slaves {options} --yes"));
         applications.ask("step");

@@ -1,5 +1,5 @@
-//! Keeps the reply to an attempt that has timed out. Before state format 12, a tablet may forget large
-//! replies, so the reply to the first attempt may be the only copy of a value that the write has removed.
+//! Keeps the reply to an attempt that has timed out. A tablet does not store the large reply of a read in a
+//! run, and a slow leader may answer every attempt too late. The late reply then still completes the command.
 
 use std::sync::Arc;
 

@@ -172,7 +172,7 @@ pub enum Outcome {
     /// The write was applied, now or by an earlier attempt, with this reply.
     Reply(Reply),
     /// The write may have been applied, but no reply is available. This happens for a retry whose session was
-    /// forgotten, for a sequence number below `answered_below`, and for a large reply before state format 12.
+    /// forgotten, for a sequence number below `answered_below`, and for a large reply that was not stored.
     Unknown,
     /// The write was never applied. It would start a session, and the session table is full.
     NoSession,

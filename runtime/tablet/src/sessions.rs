@@ -11,9 +11,8 @@
 //! reply    5 u16 slot, u64 0, u64 session, u64 sequence → outcome
 //! ```
 //!
-//! From state format 12 on, a large reply has a row of its own, which only a retry reads. The row is in the
-//! slot of its write, so it follows the key through a split. No collection has the incarnation 0. Earlier
-//! formats store `Unknown` in place of a large reply, and keep the reply only in memory.
+//! A large reply has a row of its own, which only a retry reads. The row is in the slot of its write, so it
+//! follows the key through a split. No collection has the incarnation 0.
 //!
 //! Idle sessions expire by a separate clock, which each batch moves by at most `CLOCK_STEP_MAX_MS`. With the
 //! replicated clock, one jump in time could make a tablet forget all sessions while retries are in flight. A

@@ -4,9 +4,6 @@
 //! table    record…, in the order of slots and then of keys
 //! record   u16 key length, u32 value length, u32 flags, u64 expires_at_ms (0: never), key, value
 //! ```
-//!
-//! *Invariant (R1):* a tablet loads tables only from state format 12 on. Until then, every release answers
-//! [`UNSUPPORTED`] and changes nothing.
 
 use bytes::{Buf, BytesMut};
 use dkc_kv::codec::PutFields;
@@ -16,7 +13,7 @@ use dkc_kv::{Reply, Value};
 pub const LOADED: Reply = Reply::Value(Value::Integer(1));
 /// The reply if the tablet cannot take this table and has stored nothing of it.
 pub const DECLINED: Reply = Reply::Value(Value::Integer(0));
-/// The reply of a tablet that has not started state format 12.
+/// The reply of a tablet that takes no tables yet, which a server of the previous release can have.
 pub const UNSUPPORTED: Reply = Reply::Value(Value::NilArray);
 
 /// One string of a table.

@@ -49,7 +49,10 @@ pub(crate) static LIMITS: &[Limit] = &[
     byte_limit("Key over the memcached protocol", dkc_memcache::KEY_MAX_BYTES),
     byte_limit("Key over RESP and in `data`", dkc_kv::KEY_MAX_BYTES),
     byte_limit("Value, by default and at most (`value_max_bytes`)", dkc_kv::VALUE_MAX_BYTES_LIMIT),
-    byte_limit("Value in a cluster from before 0.4.0, by default", dkc_kv::VALUE_MAX_BYTES_DEFAULT),
+    byte_limit(
+        "Value in a cluster whose inventory does not set `value_max_bytes`",
+        dkc_kv::VALUE_MAX_BYTES_DEFAULT,
+    ),
     byte_limit(
         "Value over the memcached protocol, by default (`memcached_value_max_bytes`)",
         dkc_kv::VALUE_MAX_BYTES_DEFAULT,

@@ -36,8 +36,8 @@ const FIRST_PORT: u16 = 18_020;
 const PORTS_TRIED_MAX: u16 = 2_000;
 /// The port that Redis clients use by default.
 const REDIS_PORT: u16 = 6379;
-/// Fallback ports for the Redis pair. They are below [`FIRST_PORT`], because scripts expect the ports after
-/// the last slave's to be free.
+/// Fallback ports for the Redis pair. They are below [`FIRST_PORT`], so that the ports after the last slave's
+/// stay free for the operator's own pairs.
 const OTHER_REDIS_PORTS: std::ops::Range<u16> = 17_020..FIRST_PORT;
 const START_ATTEMPTS_MAX: u32 = 5;
 /// The maximum number of worker threads of each node.

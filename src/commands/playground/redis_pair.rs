@@ -1,8 +1,7 @@
 //! Manages the built-in Redis pair that a playground starts with.
 //!
-//! Existing scripts may expect one memcached pair on each slave and no Redis pair. They register their own
-//! pairs on any port, name a slave's only pair without `--listen`, and confirm plans with generation numbers.
-//! Such scripts must keep working.
+//! The operator has not registered this pair, so it must not get in the way of the manual's examples. They
+//! register a pair on the same port, and name a slave's only pair without `--listen`.
 //!
 //! *Invariant:* the built-in pair adds no generation, and never makes an edit of another pair fail.
 

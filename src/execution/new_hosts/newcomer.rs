@@ -134,7 +134,7 @@ impl Newcomer {
             }
             tried.push(user);
             self.log_in(fleet, user, false).await;
-            // Earlier releases always used the default user, and scripts may rely on that.
+            // A guessed login is often an administrator's. Nodes run as the default user if the host has it.
             let chosen = match &self.wanted.settings {
                 HostSettings { may_have_nodes: true, user: None, .. } => of_cluster,
                 _ => &known,

@@ -288,7 +288,7 @@ impl<'m> Migration<'m> {
     pub(crate) fn record_history(&mut self) -> Result<Vec<Health>, MigrateError> {
         let health = self.check_history()?;
         self.state.change(|state| {
-            // Release 0.2.0 saved database 0 in a replica's position until its stream selected another.
+            // In a file without histories, the position of a replica may name the wrong database.
             if state.histories.is_empty() && health.iter().any(|shard| shard.history.is_replica) {
                 state.positions.clear();
             }

@@ -34,7 +34,7 @@ pub(crate) struct State {
     /// The position of each shard. Empty until all snapshots are stored.
     pub positions: Vec<Position>,
     /// The point that each shard had reached when it was last seen. Unlike the positions, it is kept when the
-    /// copy starts over. Release 0.2.0 did not record it.
+    /// copy starts over. The first form of this file lacks it.
     #[serde(default)]
     pub histories: Vec<History>,
     /// Whether the migration has stopped because the cluster may hold the last copy.

@@ -1,7 +1,6 @@
 //! Defines the terms that a coordinator attaches to a `Prepare` or a `Decide` (see [`super::transaction`]).
 //!
-//! *Invariant (R1):* a tablet ignores the terms until it has started state format 12. From then on, it
-//! confirms the terms of a `Prepare` with one more answer, which is its packed [`Timing`].
+//! A tablet confirms the terms of a `Prepare` with one more answer, which is its packed [`Timing`].
 
 use serde::{Deserialize, Serialize};
 

@@ -204,7 +204,6 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(if passes { Ok(vec![CHECKED]) } else { Err(RESTART) })
     }
 
-    /// Like its terms, the check of a part is ignored before state format 12 (R1).
     fn check_of(&self, part: &Operations) -> Option<Check> {
         part.check().filter(|_| !self.tablet.replays(OldRule::UncheckedParts))
     }

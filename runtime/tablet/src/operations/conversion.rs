@@ -1,7 +1,7 @@
 //! Converts the collections of state format 6, which have a row for each entry, into trees.
 //!
 //! The conversion sweeps over the keys, a bounded step with each empty batch. It moves a large collection in
-//! many steps, and commands use the collection in between (`layout`). Versions and times do not change.
+//! many steps, and commands use the collection in between. Versions and times do not change.
 
 use bytes::Bytes;
 use dkc_kv::Key;

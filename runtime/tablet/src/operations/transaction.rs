@@ -2,7 +2,7 @@
 //!
 //! An error of one operation, such as `WRONGTYPE`, is only that operation's answer, as in Redis. The whole
 //! command is rolled back if it exceeds the budget, or if an operation fails after it has changed a row.
-//! From state format 12 on, it is also rolled back if an operation exceeds a limit that Redis does not have.
+//! It is also rolled back if an operation exceeds a limit that Redis does not have.
 
 use dkc_base::ids::Namespace;
 use dkc_base::mutant::Mutant;

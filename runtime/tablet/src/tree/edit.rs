@@ -49,7 +49,6 @@ impl Tree {
     }
 
     /// Like `put`, but leaves a large neighbour's page unchanged, and cuts a long separator between the two.
-    /// Only state format 12 and later ones allow this.
     pub(crate) fn put_apart<S: PageStore>(
         &mut self,
         store: &mut S,

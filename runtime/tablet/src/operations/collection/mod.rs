@@ -1,5 +1,5 @@
 //! Provides the steps that all collections share: opening a head, working on elements, and writing the head
-//! back. `layout` finds the entries in the rows.
+//! back. `rows` finds the entries in the rows.
 
 mod combination;
 pub(super) mod rows;

@@ -1,4 +1,4 @@
-//! Implements the list commands. `layout` finds the elements in the rows.
+//! Implements the list commands. `rows` finds the elements in the rows.
 
 pub(super) mod rows;
 

@@ -1,4 +1,4 @@
-//! Stores a stream as the entries of a collection (see `layout`). Values are encoded with postcard.
+//! Stores a stream as the entries of a collection. Values are encoded with postcard.
 //!
 //! ```text
 //! 'e' u128 id                                          → alternating names and values

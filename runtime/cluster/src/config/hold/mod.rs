@@ -1,7 +1,9 @@
 //! Defines the values of the parameter `hold_formats`, which keeps a cluster's data readable for an earlier
 //! release.
-//!
-//! *Invariant:* a row never changes, because it describes a published release.
+
+mod migrate;
+
+use migrate::HOLDS;
 
 /// The disk formats that a release can read. While they are held, servers start no newer format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,14 +12,6 @@ pub struct FormatHold {
     state_newest: u32,
     meta_newest: u32,
 }
-
-/// The values that files may have, oldest first. Only the last one can be kept.
-const HOLDS: [FormatHold; 4] = [
-    FormatHold { release: "0.2.0", state_newest: 9, meta_newest: 8 },
-    FormatHold { release: "0.3.0", state_newest: 11, meta_newest: 10 },
-    FormatHold { release: "0.4.0", state_newest: 12, meta_newest: 10 },
-    FormatHold { release: "0.5.0", state_newest: 13, meta_newest: 10 },
-];
 
 impl FormatHold {
     /// The name of the parameter.
