@@ -14,8 +14,8 @@ const EXEMPT: &[&str] = &[
     // Files that only programs write, and directories.
     "runtime/archive/src/audit/mod.rs",
     "runtime/archive/src/blocks.rs",
-    "runtime/archive/src/migrate/finished.rs",
-    "runtime/archive/src/migrate/state.rs",
+    "runtime/archive/src/from_redis/finished.rs",
+    "runtime/archive/src/from_redis/state.rs",
     "runtime/archive/src/store/directory.rs",
     "runtime/archive/src/store/ssh.rs",
     "runtime/src/before_start/loading.rs",

@@ -13,7 +13,7 @@
 //!           │   (zstd)    (age)    (directory, host or S3)
 //!           ├─▶ commands ──────────────────▶ Redis or memcached commands
 //!           └─▶ rdb_export ────────────────▶ an RDB file
-//! a live Redis ──▶ migrate ──▶ requests for the cluster
+//! a live Redis ──▶ from_redis ──▶ requests for the cluster
 //! ```
 //!
 //! # Invariants
@@ -30,7 +30,7 @@
 //! 2. [`Manifest`] describes a backup. [`UnfinishedBackup`] writes one, and [`Backup`] reads one.
 //! 3. [`store`] hides the differences between the three kinds of location.
 //! 4. [`import::Files`] is the entry point of an import.
-//! 5. [`migrate`] explains how a live Redis is copied and followed.
+//! 5. [`from_redis`] explains how a live Redis is copied and followed.
 //! 6. [`continuous`] stores the change feed, and computes the state at a past moment from it.
 //! 7. [`audit`] notices when stored backups can no longer be restored.
 
@@ -42,6 +42,7 @@ pub mod commands;
 pub mod contents;
 pub mod continuous;
 mod finished;
+pub mod from_redis;
 pub mod growth;
 pub mod import;
 mod increment;
@@ -50,7 +51,6 @@ pub mod lines;
 pub mod live;
 pub mod login_shell;
 mod manifest;
-pub mod migrate;
 pub mod owners;
 pub mod parallel;
 mod pieces;

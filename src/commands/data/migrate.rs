@@ -1,6 +1,6 @@
 //! `data migrate` moves the keys of a live Redis or Valkey into a namespace. The work is done by
-//! [`dkc_archive::migrate`] on a thread of its own. This file serves that thread's requests. [`copy`] takes
-//! the keys from another dkc cluster instead.
+//! [`dkc_archive::from_redis`] on a thread of its own. This file serves that thread's requests. [`copy`]
+//! takes the keys from another dkc cluster instead.
 
 mod copy;
 
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, mpsc as blocking};
 use std::time::{Duration, Instant};
 
-use dkc_archive::libraries::Libraries;
-use dkc_archive::migrate::{
+use dkc_archive::from_redis::{
     self, DatabaseToMigrate, MigrateError, Options, Preview, Report, Shell, SourceUrl,
 };
+use dkc_archive::libraries::Libraries;
 use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest};
@@ -238,7 +238,7 @@ pub(crate) async fn run(session: &mut Session, server: &mut Server, args: Args) 
     let job = &Arc::new(Job { options, libraries: Mutex::default() });
     if session.settings.dry_run {
         let (mut preview, growth) =
-            run_migration_thread(session, server, job, Pass::DryRun, migrate::dry_run).await?;
+            run_migration_thread(session, server, job, Pass::DryRun, from_redis::dry_run).await?;
         preview.left_out.extend(load_libraries(session, server, job, with_functions).await);
         show_dry_run(session, &server.cluster, &preview)?;
         admit(session, &server.cluster, &preview.databases, &growth, keeps_existing).await?;
@@ -248,7 +248,7 @@ pub(crate) async fn run(session: &mut Session, server: &mut Server, args: Args) 
     let directory = session.store.dir().join(DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(|error| file_error("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
-    let mut report = run_migration_thread(session, server, job, Pass::Copy, migrate::run).await?;
+    let mut report = run_migration_thread(session, server, job, Pass::Copy, from_redis::run).await?;
     report.left_out.extend(load_libraries(session, server, job, with_functions).await);
     finish(session, server, report, keeps_existing)
 }
@@ -263,7 +263,7 @@ async fn load_libraries(session: &mut Session, server: &Server, job: &Job, repla
 /// Checks the quotas and the disks before any key is deleted. That reads every key, so it is skipped if
 /// the keys clearly fit.
 async fn check_room(session: &mut Session, server: &mut Server, job: &Arc<Job>) -> Result<(), CommandError> {
-    let outline = run_migration_thread(session, server, job, Pass::Check, migrate::outline).await?;
+    let outline = run_migration_thread(session, server, job, Pass::Check, from_redis::outline).await?;
     // A migration that resumes must reconnect before the source's backlog overflows.
     if outline.is_copied && !job.options.keeps_existing {
         return Ok(());
@@ -278,7 +278,7 @@ async fn check_room(session: &mut Session, server: &mut Server, job: &Arc<Job>) 
         return Ok(());
     }
     let (databases, growth) =
-        run_migration_thread(session, server, job, Pass::Check, migrate::measure).await?;
+        run_migration_thread(session, server, job, Pass::Check, from_redis::measure).await?;
     admit(session, &server.cluster, &databases, &growth, job.options.keeps_existing).await
 }
 

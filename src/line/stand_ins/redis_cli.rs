@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use dkc_archive::migrate::SourceUrl;
+use dkc_archive::from_redis::SourceUrl;
 use dkc_base::ids::NodeAddress;
 use dkc_net::redis_client::{self, Stream};
 use tokio::io::AsyncReadExt;

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use dkc_archive::from_redis::DatabaseToMigrate;
 use dkc_archive::growth::GrowthMeter;
 use dkc_archive::live::{execution, quota_bytes};
-use dkc_archive::migrate::DatabaseToMigrate;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, ImportGuard};
 use dkc_inventory::model::Inventory;
