@@ -3,8 +3,8 @@
 //!
 //! A node allocates hundreds of small blocks for a log entry and then frees them together, and so does Lua's
 //! collector. glibc keeps only seven blocks of each size for a thread. It merges the others with their
-//! neighbours, and splits them again for the next entry. mimalloc avoids this, but its heaps for each thread
-//! nearly tripled a server's memory. jemalloc is at least as fast, but raised a server's peak by a tenth.
+//! neighbours, and splits them again for the next entry. mimalloc and jemalloc avoid this, but need more
+//! memory (see `ARCHITECTURE.md`).
 //!
 //! A thread has one *magazine* of free blocks for each size. It passes a surplus to the *depot*, from which
 //! any thread refills, because one thread often frees the blocks that another has allocated. The

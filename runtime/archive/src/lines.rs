@@ -77,7 +77,7 @@ impl Lines {
     /// Parses one line. Returns `None` for the header, the trailer and empty lines. `number` counts from 1.
     pub fn take(&mut self, number: u64, line: &[u8]) -> Result<Option<ExportedRecord>, String> {
         // An editor may have added a byte-order mark.
-        let line = if number == 1 { line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line) } else { line };
+        let line = if number == 1 { dkc_base::saved_text::without_mark(line) } else { line };
         let line = line.trim_ascii();
         if line.is_empty() {
             return Ok(None);

@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+use encoding_rs::Encoding;
+
 /// The place of the first bytes that are not text. Both numbers count from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: not UTF-8 text")]
@@ -33,6 +35,19 @@ fn first_malformed(bytes: &[u8]) -> NotText {
 /// a log or a certificate with comments.
 pub fn decode_lossy(bytes: &[u8]) -> String {
     with_line_feeds(encoding_rs::UTF_8.decode(bytes).0)
+}
+
+/// Returns the bytes after UTF-8's byte-order mark, for a file that may also hold bytes which are not text.
+pub fn without_mark(bytes: &[u8]) -> &[u8] {
+    match Encoding::for_bom(bytes) {
+        Some((encoding, length)) if encoding == encoding_rs::UTF_8 => &bytes[length..],
+        _ => bytes,
+    }
+}
+
+/// Returns whether the bytes begin with the byte-order mark of UTF-16.
+pub fn is_utf16(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != encoding_rs::UTF_8)
 }
 
 fn with_line_feeds(text: Cow<'_, str>) -> String {

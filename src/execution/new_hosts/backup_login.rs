@@ -2,10 +2,13 @@
 
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{DEFAULT_SSH_PORT, Host};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::hosts::fleet::alias_case::as_configured;
 use crate::local::store::Store;
 use crate::words::target::{Entity, Resolver};
+
+const ESCAPED_IN_USER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
 
 /// Makes these logins available to all backup locations of this process.
 pub(crate) fn offer_logins_to_backups(store: Store) {
@@ -14,14 +17,7 @@ pub(crate) fn offer_logins_to_backups(store: Store) {
 
 /// Returns a registered host as `USER@HOST[:PORT]`. Without the user, plain ssh might log in as another one.
 pub(crate) fn login_in_location(address: &HostAddress, host: &Host) -> String {
-    let escape = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b".-_".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    let user: String = host.user.bytes().map(escape).collect();
+    let user = utf8_percent_encode(&host.user, ESCAPED_IN_USER);
     let name = host.ssh_alias.as_ref().unwrap_or(address).as_str();
     let port = if host.port == DEFAULT_SSH_PORT { String::new() } else { format!(":{}", host.port) };
     if name.contains(':') { format!("{user}@[{name}]{port}") } else { format!("{user}@{name}{port}") }

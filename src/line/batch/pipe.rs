@@ -16,8 +16,6 @@ use super::is_continued;
 /// The silence after which the commands so far run.
 const PAUSE: Duration = Duration::from_millis(50);
 const PIECE_BYTES: usize = 64 * 1024;
-/// The byte-order marks of UTF-16, whose lines can be found only after the whole text is converted.
-const UTF16_BOMS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
 pub(crate) struct Pipe {
     pieces: mpsc::Receiver<std::io::Result<Vec<u8>>>,
@@ -86,7 +84,8 @@ fn complete_bytes(bytes: &[u8]) -> usize {
     let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
     let text = String::from_utf8_lossy(&bytes[..end]);
     let is_open = is_continued(text.trim_end_matches(['\r', '\n']));
-    if is_open || UTF16_BOMS.iter().any(|mark| bytes.starts_with(mark)) { 0 } else { end }
+    // The lines of UTF-16 can be found only after the whole text is converted.
+    if is_open || saved_text::is_utf16(bytes) { 0 } else { end }
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use dkc_resp::inline;
 
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Parts of the names of the directives whose values may be secret.
 const SECRET_MARKS: [&str; 7] = ["auth", "command", "module", "pass", "secret", "sentinel", "user"];
 
@@ -32,7 +31,7 @@ pub(crate) fn parse_file(path: &str, text: &[u8]) -> Result<Vec<Directive>, Stri
     if text.contains(&0) {
         return Err(format!("{path} is not a text file in UTF-8"));
     }
-    let lines = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).split(|byte| *byte == b'\n');
+    let lines = dkc_base::saved_text::without_mark(text).split(|byte| *byte == b'\n');
     let mut directives = Vec::new();
     for (index, line) in lines.map(<[u8]>::trim_ascii).enumerate() {
         let place = format!("{path}:{}", index + 1);
