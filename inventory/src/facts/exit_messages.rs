@@ -5,7 +5,7 @@ use crate::wanted::model::NodeName;
 
 /// The prefix of the error message that a daemon prints when it exits.
 const DAEMON_ERROR_PREFIX: &str = "dkcd: ";
-/// The daemon's errors about a disk format that is too new for it contain one of these phrases.
+/// A program that is too old for its data is of an earlier release, and reports that only by these phrases.
 const UNKNOWN_FORMAT: [&str; 2] = [", this program knows ", ", which this program cannot read"];
 
 impl Failure {

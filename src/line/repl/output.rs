@@ -10,6 +10,7 @@ use dkc_platform::retry::Retry;
 use crate::errors::{CommandError, Exit, codes};
 use crate::execution::session::Session;
 use crate::line::batch::{self, Statement};
+use crate::line::cli::Line;
 use crate::line::grammar;
 use crate::line::runner::run_words;
 use crate::words::behaviour::Effect;
@@ -49,12 +50,10 @@ impl Output {
 
     /// Runs a line like [`run_words`], with standard output redirected.
     pub(crate) async fn run(&self, session: &mut Session, words: Vec<String>) -> Option<Exit> {
-        let mut full = grammar::read(&words, &session.context()).into_iter().flatten();
+        let reading = grammar::interpret(&words, &session.context()).unwrap_or_default();
+        let is_nested = |line: Line| line.command.kind() == Effect::Nested;
         let result = match self {
-            _ if full.any(|item| {
-                crate::line::cli::parse_line(&item).is_ok_and(|item| item.command.kind() == Effect::Nested)
-            }) =>
-            {
+            _ if reading.commands().any(|(_, line)| line.is_ok_and(is_nested)) => {
                 Err(io::Error::other("this command opens a prompt"))
             }
             Output::File { path, appends } => run_into_file(session, words, path, *appends).await,

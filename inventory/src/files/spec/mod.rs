@@ -214,11 +214,14 @@ fn parse_source(at: &Source<'_>, names: Expand<'_>) -> Result<ClusterSpec, YamlE
     {
         return refuse(&[QUOTAS], "quotas are also set under parameters; keep one of the two".into());
     }
-    if let Err(message) =
-        Parameters::with_overrides(&spec.parameters).and(Parameters::check_new(&spec.parameters))
-    {
-        let named = spec.parameters.keys().filter(|name| message.contains(*name));
-        let anchor = named.min_by_key(|name| message.find(*name)).map_or(QUOTAS, String::as_str);
+    let error_of = |all| Parameters::with_overrides(&all).and(Parameters::check_new(&all)).err();
+    if let Some(message) = error_of(spec.parameters.clone()) {
+        let is_cause = |name: &&String| {
+            let mut others = spec.parameters.clone();
+            others.remove(*name);
+            error_of(others).as_ref() != Some(&message)
+        };
+        let anchor = spec.parameters.keys().find(is_cause).map_or(QUOTAS, String::as_str);
         let is_section = anchor == QUOTAS && !spec.quotas.is_empty();
         return if is_section {
             refuse(&[QUOTAS], message)

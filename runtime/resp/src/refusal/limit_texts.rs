@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::refusal::{Reason, TOO_LARGE};
+use crate::refusal::{NO_ROOM, Reason, TOO_LARGE};
 
 /// Precedes the error with which a server has rolled back a transaction.
 const ABORTED: &str = "EXECABORT Transaction discarded because of: ";
@@ -45,7 +45,7 @@ impl Reason {
         }
         match error.split_once(' ')? {
             ("ERR", message) => limit_of(message),
-            ("OOM", message) if message.contains("slave_memory_bytes") => Some(Reason::Memory),
+            ("OOM", _) if error == NO_ROOM => Some(Reason::Memory),
             ("CROSSSLOT", _) => Some(Reason::CrossSlot),
             _ => None,
         }

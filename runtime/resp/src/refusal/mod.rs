@@ -12,6 +12,8 @@ pub(crate) use limit_texts::with_visible_code;
 
 /// The error code of a command that exceeds one of dkc's limits, with the space that follows it.
 pub const TOO_LARGE: &str = "TOOLARGE ";
+/// The error for a command for which the slave has no memory.
+pub const NO_ROOM: &str = "OOM command not allowed: no memory for it in this slave (slave_memory_bytes)";
 
 /// The reason why dkc has refused a command that Redis would accept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -47,6 +47,7 @@ use dkc_kv::{Command, Key, Operation, Operations, Read, Refusal, Reply, StoreMod
 use dkc_platform::random;
 pub(super) use dkc_resp::REDIS_VERSION;
 use dkc_resp::acl::{ALWAYS_ALLOWED, User};
+use dkc_resp::refusal::NO_ROOM;
 use dkc_resp::settings::Library;
 use dkc_resp::{BlockingCommand, ConnectionCommand, Parser, Subscription, Version};
 use dkc_router::RouteError;
@@ -86,7 +87,6 @@ const SYNTAX: &str = "ERR syntax error";
 /// Before the login, the slave closes a connection whose incomplete command would exceed this size. Redis
 /// applies the same limit to each argument.
 const BEFORE_LOGIN_MAX_BYTES: usize = 16 * 1024;
-const NO_ROOM: &str = "OOM command not allowed: no memory for it in this slave (slave_memory_bytes)";
 
 const PIPELINE_TOO_LONG: &str = "OOM the pipeline is too long, and this command was not executed; read replies sooner or raise slave_memory_bytes";
 
