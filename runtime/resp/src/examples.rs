@@ -61,6 +61,7 @@ pub const EXAMPLES: &[&str] = &[
     "psetex key1 10 v", "set key1 v nx ex 10", "set key1 v get", "setex key1 10 v", "setnx key1 v",
     "setrange key1 2 v", "strlen key1", "substr key1 0 -1", "set key1 v ifeq w get",
     "msetex 2 key1 v key2 w nx ex 10", "delifeq key1 value", "delex key1", "delex key1 ifne other",
+    "digest key1",
 
     "bitcount key1 0 -1 bit", "bitfield key1 get u8 0", "bitfield key1 overflow sat incrby i8 #1 2",
     "bitfield_ro key1 get u8 0", "bitop and key1 key2 key3", "bitpos key1 1 0 -1", "getbit key1 7",

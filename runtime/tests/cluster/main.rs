@@ -11,6 +11,7 @@ mod certificates;
 // Enrolment needs TLS, which the simulated network does not have.
 mod consistent_snapshot;
 mod databases;
+mod digest;
 mod enrolment;
 #[cfg(not(feature = "simulation"))]
 mod evaluations;

@@ -33,7 +33,7 @@ fn check(data: &[u8]) {
         }
         let operation = match request(&words, seed) {
             Ok(Request::Operation(operation)) => operation,
-            Ok(Request::Matching { operation, .. }) => *operation,
+            Ok(Request::Derived { operation, .. }) => *operation,
             Ok(Request::Blocking(blocking)) => blocking.operation,
             _ => continue,
         };

@@ -9,6 +9,7 @@ mod channels;
 mod cluster;
 mod connection;
 mod databases;
+mod derivation;
 mod describe;
 mod geo;
 mod hashes;
@@ -38,13 +39,13 @@ use bytes::Bytes;
 pub use channels::Subscription;
 pub use connection::Replies;
 pub use databases::{KeyTransfer, NO_SWAP};
+pub use derivation::Derivation;
 pub use describe::{ALWAYS_ALLOWED, command_docs, command_info, command_list};
 use dkc_kv::channels::LeaderQueryKind;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};
 use dkc_kv::{Score, Value};
 pub(crate) use key_uses::key_uses;
 pub use row::{Access, CATEGORIES, CommandInfo, Complexity, Subcommand};
-pub use scans::matching;
 pub use server::{REDIS_VERSION, info_for_script, time};
 pub use slave::ConnectionCommand;
 pub use table::{COMMANDS, find, find_whole, rows};
@@ -69,14 +70,12 @@ pub enum Request {
     Operation(Operation),
     /// An operation that is retried until it finds data or times out.
     Blocking(Box<BlockingCommand>),
-    /// A scan of a collection, whose reply must then go through [`matching`].
-    Matching {
-        /// The scan of a hash, set or sorted set.
+    /// A read of one key, whose answer must then go through [`Derivation::reply`].
+    Derived {
+        /// The read that the tablet executes.
         operation: Box<Operation>,
-        /// The glob that names must match.
-        pattern: Bytes,
-        /// Whether each name is followed by a value, which is kept or dropped with it.
-        in_pairs: bool,
+        /// The step from the tablet's answer to the client's reply.
+        derivation: Derivation,
     },
     /// A command whose reply is already known, such as `PING`.
     Known(Value),
@@ -155,7 +154,7 @@ impl Request {
     pub fn operation(&self) -> Option<&Operation> {
         match self {
             Request::Operation(operation) => Some(operation),
-            Request::Matching { operation, .. } => Some(operation),
+            Request::Derived { operation, .. } => Some(operation),
             Request::Blocking(blocking) => Some(&blocking.operation),
             _ => None,
         }
@@ -295,6 +294,11 @@ fn operation(key: Bytes, act: impl Into<Act>) -> Operation {
 /// Returns the request for one action on a key.
 fn on_key(key: Bytes, act: impl Into<Act>) -> Parse {
     Ok(Request::Operation(operation(key, act)))
+}
+
+/// Returns the request for a read whose answer is not yet the client's reply.
+fn derived_request(key: Bytes, act: impl Into<Act>, derivation: Derivation) -> Request {
+    Request::Derived { operation: Box::new(operation(key, act)), derivation }
 }
 
 /// Returns the request for an operation that waits for data.

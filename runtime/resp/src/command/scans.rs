@@ -13,7 +13,10 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, CompoundAct, HashAct};
 
 use super::args::Args;
-use super::{ErrorMessage, NOT_AN_INTEGER, Parse, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, operation};
+use super::{
+    Derivation, ErrorMessage, NOT_AN_INTEGER, Parse, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan,
+    derived_request,
+};
 
 /// The number of low bits of a tablet's cursor that the client does not get.
 const DROPPED_BITS: u32 = 9;
@@ -57,7 +60,7 @@ pub(crate) fn of_hash(args: &mut Args<'_>) -> Parse {
 
 fn filtered_request(key: Bytes, act: Act, pattern: Option<Bytes>, in_pairs: bool) -> Request {
     let pattern = pattern.unwrap_or(Bytes::from_static(ANY_NAME));
-    Request::Matching { operation: Box::new(operation(key, act)), pattern, in_pairs }
+    derived_request(key, act, Derivation::Page { pattern, in_pairs })
 }
 
 /// Converts a client's cursor into a tablet's.
@@ -65,9 +68,8 @@ fn tablet_cursor(cursor: u64) -> u64 {
     cursor << DROPPED_BITS
 }
 
-/// Turns the reply to the operation of a [`Request::Matching`] into the client's reply. It filters the names
-/// by the pattern, and shortens the cursor.
-pub fn matching(mut page: Value, pattern: &[u8], in_pairs: bool) -> Value {
+/// Carries out [`Derivation::Page`]. It filters the names by the pattern, and shortens the cursor.
+pub(super) fn matching(mut page: Value, pattern: &[u8], in_pairs: bool) -> Value {
     let Value::Array(parts) = &mut page else { return page };
     let [Value::Text(next), Value::Array(elements)] = &mut parts[..] else { return page };
     if let Ok(long @ 1..) = cursor(next) {

@@ -7,7 +7,7 @@ use dkc_kv::operation::{Act, CompoundAct, Condition, KeyAct, OPERATIONS_MAX, Set
 
 use super::args::{Args, MILLISECONDS, SECONDS};
 use super::row::*;
-use super::{ErrorMessage, Parse, SYNTAX, arity_error, on_key};
+use super::{Derivation, ErrorMessage, Parse, SYNTAX, arity_error, derived_request, on_key};
 use crate::parse::BULK_MAX_BYTES;
 
 #[rustfmt::skip]
@@ -20,6 +20,8 @@ pub(crate) const ROWS: &[CommandInfo] = &group("string", [
     row("delex", -2, Writes, Constant, ConditionalDeletes, one(DELETE), STRING | FAST, delete_if),
     row("delifeq", 3, Writes, Constant, Scripts, one(REMOVE), STRING | FAST,
         |args| on_key(args.next()?, Act::DeleteIfEqual(args.next()?))),
+    row("digest", 2, Reads, Linear, Basic, one(READ), STRING | FAST,
+        |args| Ok(derived_request(args.next()?, Get, Derivation::Digest))),
     row("get", 2, Reads, Constant, Basic, one(READ), STRING | FAST, |args| on_key(args.next()?, Get)),
     row("getdel", 2, Writes, Constant, Basic, one(TAKE), STRING | FAST,
         |args| on_key(args.next()?, GetAndDelete)),

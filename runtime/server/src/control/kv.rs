@@ -114,8 +114,10 @@ impl ServerControl {
                 check_command(&command)?;
                 let mut reply = self.router.execute(command).await?;
                 match &mut reply {
-                    Reply::Value(Value::Array(answers)) if is_transaction => finish_scans(&commands, answers),
-                    Reply::Value(answer) => finish_scans(&commands, std::slice::from_mut(answer)),
+                    Reply::Value(Value::Array(answers)) if is_transaction => {
+                        derive_replies(&commands, answers)
+                    }
+                    Reply::Value(answer) => derive_replies(&commands, std::slice::from_mut(answer)),
                     _ => {}
                 }
                 Ok(reply)
@@ -214,7 +216,7 @@ fn as_command(
         }
         match dkc_resp::request(args, random::unique_u64()) {
             Ok(dkc_resp::Request::Operation(operation)) => all.push(operation),
-            Ok(dkc_resp::Request::Matching { operation, .. }) => all.push(*operation),
+            Ok(dkc_resp::Request::Derived { operation, .. }) => all.push(*operation),
             Ok(_) => {
                 return Err(DataRequestError::Bad(format!("{} is not a command on keys", excerpt(&args[0]))));
             }
@@ -229,14 +231,15 @@ fn as_command(
     Ok(Operations { key, watched, all }.into_command())
 }
 
-/// Applies [`dkc_resp::matching`] to the answers of the commands that scan a collection.
-fn finish_scans(commands: &[Vec<Bytes>], answers: &mut [Value]) {
-    let is_scan = |args: &[Bytes]| matches!(dkc_resp::whole_name(args), "hscan" | "sscan" | "zscan");
+/// Applies [`dkc_resp::Derivation::reply`] to the answers of the commands that need it.
+fn derive_replies(commands: &[Vec<Bytes>], answers: &mut [Value]) {
+    // Only reads are derived, and a write such as `RESTORE` is expensive to parse again.
+    let is_read = |args: &[Bytes]| args.first().and_then(dkc_resp::named).is_some_and(|row| !row.is_write);
     for (args, answer) in commands.iter().zip(answers) {
-        if is_scan(args)
-            && let Ok(dkc_resp::Request::Matching { pattern, in_pairs, .. }) = dkc_resp::request(args, 0)
+        if is_read(args)
+            && let Ok(dkc_resp::Request::Derived { derivation, .. }) = dkc_resp::request(args, 0)
         {
-            *answer = dkc_resp::matching(std::mem::replace(answer, Value::Nil), &pattern, in_pairs);
+            *answer = derivation.reply(std::mem::replace(answer, Value::Nil));
         }
     }
 }

@@ -5,7 +5,7 @@ use dkc_kv::operation::{ReplyAggregation, gathered};
 use dkc_kv::{Fault, Record, Refusal, Reply, Value, WATCH_LOST};
 use dkc_platform::clock::of_servers;
 use dkc_resp::refusal::Reason;
-use dkc_resp::{matching, write_array_head, write_bulk_head, write_error, write_observed};
+use dkc_resp::{write_array_head, write_bulk_head, write_error, write_observed};
 use dkc_router::RouteError;
 use serde::de::DeserializeOwned;
 
@@ -74,10 +74,11 @@ impl Resp {
                 }
                 self.write_command_outcome(outcome, output);
             }
-            Answer::Page { pattern, in_pairs } => {
-                self.service.statistics.count_reads(1, 1);
-                match value_of(take_outcome(&mut part.outcomes[0])) {
-                    Ok(page) => self.write(&matching(page, pattern, *in_pairs), output),
+            Answer::Derived(derivation) => {
+                let answer = value_of(take_outcome(&mut part.outcomes[0]));
+                self.service.statistics.count_reads(1, usize::from(!matches!(answer, Ok(Value::Nil))));
+                match answer {
+                    Ok(answer) => self.write(&derivation.reply(answer), output),
                     Err(error) => self.fail(&error, output),
                 }
             }

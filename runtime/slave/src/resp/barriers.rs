@@ -4,13 +4,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, DatabaseRequest, OPERATIONS_MAX, ReplyAggregation, Script, gathered};
 use dkc_kv::{
     Command, Key, OPERATIONS_MAX_BYTES, Operation, Operations, OverLimit, Reply, Value, Write, channels,
 };
-use dkc_resp::{Replies, matching};
+use dkc_resp::{Derivation, Replies};
 use dkc_router::RouteError;
 use dkc_tablet::transactions::spans_slots;
 
@@ -34,8 +33,8 @@ pub(crate) enum Form {
     Split(ReplyAggregation, usize),
     /// The answer holds a script's result and the messages that it could not publish (see `Script::answer`).
     Script,
-    /// The answer is a page of a scan, which must go through [`matching`].
-    Matching { pattern: Bytes, in_pairs: bool },
+    /// The answer must go through [`Derivation::reply`].
+    Derived(Derivation),
     /// The slave knows the reply to this command of a transaction, and the tablet has no answer for it.
     Known(Value),
     /// A `CLIENT REPLY` in a transaction. The tablet has no answer for it.
@@ -98,7 +97,7 @@ impl Form {
                 Value::error(PARTIAL_FLUSH)
             }
             (Form::Script, answer) => Script::unpack(answer).0,
-            (Form::Matching { pattern, in_pairs }, page) => matching(page, pattern, *in_pairs),
+            (Form::Derived(derivation), answer) => derivation.reply(answer),
             (Form::Transaction(forms), Value::Array(mut answers)) => {
                 let count: usize = forms.iter().map(Form::answer_count).sum();
                 let mut published = answers.split_off(count.min(answers.len())).into_iter();

@@ -49,7 +49,7 @@ pub(super) use dkc_resp::REDIS_VERSION;
 use dkc_resp::acl::{ALWAYS_ALLOWED, User};
 use dkc_resp::refusal::NO_ROOM;
 use dkc_resp::settings::Library;
-use dkc_resp::{BlockingCommand, ConnectionCommand, Parser, Subscription, Version};
+use dkc_resp::{BlockingCommand, ConnectionCommand, Derivation, Parser, Subscription, Version};
 use dkc_router::RouteError;
 use flush::FLUSH_ALL;
 use futures::future::BoxFuture;
@@ -182,11 +182,8 @@ pub(super) enum Answer {
         /// True for `MGET` of one key, whose reply is an array even if the key is missing.
         is_mget: bool,
     },
-    /// The reply is one page of a collection's scan, which must go through [`dkc_resp::matching`].
-    Page {
-        pattern: Bytes,
-        in_pairs: bool,
-    },
+    /// The outcome of a single read must go through [`Derivation::reply`].
+    Derived(Derivation),
     /// The request, such as an `MGET` across slots, was split into one command per key. The fields say how to
     /// combine the outcomes into one reply, and how many commands there are.
     Gathered(ReplyAggregation, usize),
@@ -685,9 +682,9 @@ impl Resp {
         match request {
             dkc_resp::Request::Operation(operation) => self.operation(operation),
             dkc_resp::Request::Blocking(blocking) => ParseOutcome::Alone(Alone::Blocking(blocking)),
-            dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
+            dkc_resp::Request::Derived { operation, derivation } => {
                 let commands = Commands::One(command(&self.namespace, *operation));
-                ParseOutcome::Request(Request { commands, answer: Answer::Page { pattern, in_pairs } })
+                ParseOutcome::Request(Request { commands, answer: Answer::Derived(derivation) })
             }
             dkc_resp::Request::Known(value) => fixed_reply(value),
             dkc_resp::Request::Script { script, is_by_digest } => {

@@ -638,7 +638,7 @@ async fn a_worker_whose_host_dies_while_it_waits_does_not_take_the_next_job() {
 
 /// Commands that Redis 7.0 does not have.
 pub(super) const NEWER_COMMANDS: &str = "delifeq hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire \
-    hpexpireat hpexpiretime hpttl hsetex httl msetex sentinel waitaof xackdel xdelex delex";
+    hpexpireat hpexpiretime hpttl hsetex httl msetex sentinel waitaof xackdel xdelex delex digest";
 
 #[tokio::test]
 #[ignore = "needs Redis"]

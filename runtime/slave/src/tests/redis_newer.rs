@@ -34,6 +34,7 @@ const FORMS: &[&str] = &[
     "xackdel <key> g <references> <ids>",
     "xdelex <key> <references> <ids>",
     "delex <key> <comparison>",
+    "digest <key>",
     "del <key>",
     "del <key> <key>",
 ];

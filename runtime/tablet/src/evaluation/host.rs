@@ -174,9 +174,7 @@ impl<E: Executor> Host for RunningScript<'_, E> {
         let answer = match request {
             Request::Operation(operation) => self.operation(operation)?,
             Request::Blocking(blocking) => self.operation(blocking.operation)?,
-            Request::Matching { operation, pattern, in_pairs } => {
-                dkc_resp::matching(self.operation(*operation)?, &pattern, in_pairs)
-            }
+            Request::Derived { operation, derivation } => derivation.reply(self.operation(*operation)?),
             Request::Known(value) => value,
             Request::Connection(command) if command.name == "time" => dkc_resp::time(now_ms),
             Request::Connection(command) if command.name == "info" => {

@@ -29,9 +29,9 @@ use dkc_kv::{
     Command, Fault, Key, OPERATIONS_MAX_BYTES, OPERATIONS_ROOM_BYTES, Operation, Operations, Value,
     WATCH_LOST, Write, channels,
 };
-use dkc_resp::Replies;
 use dkc_resp::refusal::Reason;
 use dkc_resp::slave::ScriptVerb;
+use dkc_resp::{Derivation, Replies};
 use dkc_router::{MOVES_MAX, RouteError};
 use dkc_tablet::ANSWER_MAX_BYTES;
 use flush::{MISPLACED_FLUSH, is_ordered};
@@ -98,11 +98,8 @@ enum QueuedCommand {
     Operation(Operation),
     /// A command whose keys are in different slots, as one operation for each key.
     Split(Vec<Operation>, ReplyAggregation),
-    Matching {
-        operation: Operation,
-        pattern: Bytes,
-        in_pairs: bool,
-    },
+    /// A read whose answer must go through [`Derivation::reply`].
+    Derived(Operation, Derivation),
     /// A `PUBLISH` that normally runs after the transaction's log entry, because the channels have a slot of
     /// their own. A one-slot namespace queues it as an operation instead.
     Message(Message),
@@ -254,9 +251,7 @@ impl Transaction {
                     all.extend(operations);
                     (None, form)
                 }
-                QueuedCommand::Matching { operation, pattern, in_pairs } => {
-                    (Some(operation), Form::Matching { pattern, in_pairs })
-                }
+                QueuedCommand::Derived(operation, derivation) => (Some(operation), Form::Derived(derivation)),
                 // A transaction without keys is sent to the slot of the pub/sub channels, so its `PUBLISH`
                 // commands can be part of it.
                 QueuedCommand::Message(message) if first_key.is_none() => {
@@ -324,8 +319,8 @@ impl Resp {
             {
                 QueuedCommand::Message(message)
             }
-            dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
-                QueuedCommand::Matching { operation: *operation, pattern, in_pairs }
+            dkc_resp::Request::Derived { operation, derivation } => {
+                QueuedCommand::Derived(*operation, derivation)
             }
             dkc_resp::Request::Script { script, is_by_digest } => self
                 .script_operation(script, is_by_digest)
@@ -605,9 +600,7 @@ impl Resp {
                     flushed.unwrap_or_else(|error| Value::error(error_message(&error)))
                 }
                 QueuedCommand::Message(message) => self.publish_deferred(message, share).await,
-                QueuedCommand::Matching { pattern, in_pairs, .. } => {
-                    dkc_resp::matching(received(), &pattern, in_pairs)
-                }
+                QueuedCommand::Derived(_, derivation) => derivation.reply(received()),
                 QueuedCommand::Operation(Operation { act: Act::Script(_), .. }) => {
                     self.end_script(received(), share).await
                 }
@@ -646,7 +639,7 @@ impl QueuedCommand {
 
     fn operations(&self) -> &[Operation] {
         match self {
-            QueuedCommand::Operation(operation) | QueuedCommand::Matching { operation, .. } => {
+            QueuedCommand::Operation(operation) | QueuedCommand::Derived(operation, _) => {
                 std::slice::from_ref(operation)
             }
             QueuedCommand::Split(operations, _) => operations,

@@ -137,7 +137,7 @@ fn parse(mut words: Vec<Bytes>) -> Option<Operation> {
     }
     match request(&words, 0x9e37_79b9).ok()? {
         Request::Operation(operation) => Some(operation),
-        Request::Matching { operation, .. } => Some(*operation),
+        Request::Derived { operation, .. } => Some(*operation),
         Request::Blocking(blocking) => Some(blocking.operation),
         _ => None,
     }
