@@ -199,7 +199,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::lines;
 
     fn record(key: u32, value: u32, continues: bool) -> ExportedRecord {
         let content = ExportedContent::String(Blob::Text(value.to_string()));
@@ -300,7 +299,7 @@ mod tests {
                 .flat_map(|&(key, more)| (0..=more / 3).map(move |part| record(key, 0, part > 0)))
                 .collect();
             let text: Vec<u8> = blocks(&records).into_iter().flat_map(|block| block.text).collect();
-            prop_assert_eq!(text, records.iter().map(|record| lines::record_line(record, 0)).collect::<String>().into_bytes());
+            prop_assert_eq!(text, records.iter().map(|it| serde_json::to_string(it).unwrap() + "\n").collect::<String>().into_bytes());
         }
 
         #[test]

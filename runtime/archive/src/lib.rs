@@ -52,6 +52,7 @@ pub mod live;
 pub mod login_shell;
 mod manifest;
 pub mod owners;
+pub mod pages;
 pub mod parallel;
 mod pieces;
 pub mod rdb_export;

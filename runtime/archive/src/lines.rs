@@ -50,12 +50,6 @@ pub fn header_line(cluster: &ClusterName, namespace: &Namespace, has_databases: 
     json_line(&HeaderLine { dkc_export: header })
 }
 
-/// Returns the line of a record. Database 0 is not named.
-pub fn record_line(record: &ExportedRecord, database: u32) -> String {
-    let line = json_line(record);
-    if database == 0 { line } else { format!("{{\"database\":{database},{}", &line[1..]) }
-}
-
 pub fn end_line(records: u64) -> String {
     json_line(&EndLine { end: End { records } })
 }

@@ -1,11 +1,11 @@
 //! Writes the records of one tablet into chunks as they arrive.
 
 use dkc_base::ids::{ClusterName, Namespace, TabletId};
-use dkc_cluster::control::packed::{self, PackedString};
-use dkc_cluster::control::{Blob, SnapshotPage};
+use dkc_cluster::control::SnapshotPage;
 
 use super::blocks::{Block, BlocksKey, NEVER};
 use super::increment::Reuse;
+use super::pages::{Entry, MalformedPage, each_entry};
 use super::store::Store;
 use super::{ArchiveError, Backup, Chunk, ChunkWriter};
 
@@ -64,32 +64,17 @@ impl<'a> TabletWriter<'a> {
 
     /// Like [`Self::take`], for a page that may have runs of packed strings. Returns the number of records.
     pub fn take_packed(&mut self, page: SnapshotPage) -> Result<u64, ArchiveError> {
-        let mut records = 0;
-        for record in page.records {
-            if let Some(run) = packed::run_in(&record) {
-                records += self.take_run(&page.namespace, run)?;
-            } else {
-                self.block_for(&page.namespace, record.continues)?.push(&record);
-                records += 1;
+        let (store, namespace, mut records) = (self.store, &page.namespace, 0);
+        let malformed = || ArchiveError::file("write", &store.path(""))(std::io::Error::other(MalformedPage));
+        each_entry(page.records, malformed, |entry| {
+            match entry {
+                Entry::Packed(string) => self.block_for(namespace, false)?.push_string(&string),
+                Entry::Whole(record) => self.block_for(namespace, record.continues)?.push(&record),
             }
-        }
-        Ok(records)
-    }
-
-    fn take_run(&mut self, namespace: &Namespace, run: &Blob) -> Result<u64, ArchiveError> {
-        let store = self.store;
-        let malformed = || {
-            ArchiveError::file("write", &store.path(""))(std::io::Error::other(
-                "a server has sent a malformed page",
-            ))
-        };
-        let run = run.to_bytes().map_err(|_| malformed())?;
-        let (mut rest, mut records) = (&run[..], 0);
-        while let Some(string) = PackedString::unpack(&mut rest) {
-            self.block_for(namespace, false)?.push_string(&string);
             records += 1;
-        }
-        if rest.is_empty() { Ok(records) } else { Err(malformed()) }
+            Ok(())
+        })?;
+        Ok(records)
     }
 
     /// Returns the block for the next record, after it has written the previous block if that is complete.
@@ -164,6 +149,8 @@ impl<'a> TabletWriter<'a> {
 
 #[cfg(test)]
 mod tests {
+    use dkc_cluster::control::Blob;
+    use dkc_cluster::control::packed::{self, PackedString};
     use dkc_cluster::control::{ExportedContent, ExportedRecord};
     use dkc_kv::change::Attributes;
     use proptest::collection::vec;

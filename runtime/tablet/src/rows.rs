@@ -226,7 +226,7 @@ impl RecordHeader {
 }
 
 /// Encodes a record. The value is passed in two pieces, so that a prepend copies it only once.
-pub fn encode_record(header: &RecordHeader, pieces: [&[u8]; 2]) -> Bytes {
+pub(crate) fn encode_record(header: &RecordHeader, pieces: [&[u8]; 2]) -> Bytes {
     let length = pieces[0].len() + pieces[1].len();
     let mut out = BytesMut::with_capacity(RECORD_HEADER_BYTES + length);
     out.put_u8(FORMAT);

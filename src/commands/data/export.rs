@@ -10,7 +10,7 @@ use dkc_kv::rdb::file_writer::Audience;
 use dkc_resp::settings::{LIBRARIES, USERS};
 
 use super::export_sink::{Sink, check_flags};
-use super::export_snapshot::{Snapshot, with_snapshot};
+use super::export_snapshot::{Snapshot, malformed, with_snapshot};
 use super::namespaces::check_empty_export;
 use super::server::word;
 use super::{Server, export_rdb};
@@ -19,11 +19,8 @@ use crate::execution::databases::has_databases;
 use crate::execution::session::Session;
 use crate::ui::numbers;
 use dkc_archive::commands::{self, RedisCommands, STREAM_MAX_BYTES};
-use dkc_archive::lines;
 use dkc_archive::rdb_export::RdbExport;
-
-/// Number of records between progress updates.
-const PROGRESS_RECORDS: u64 = 1000;
+use dkc_archive::{lines, pages};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -141,25 +138,20 @@ async fn export_records(
             if number > 0 && args.format == ExportFormat::Redis {
                 sink.write(&redis.select(number).map_err(invalid_record)?)?;
             }
-            let take = |mut page: Vec<ExportedRecord>| {
-                if !args.prefix.is_empty() {
-                    page.retain(|record| {
-                        record.key.to_bytes().is_ok_and(|key| key.starts_with(args.prefix.as_bytes()))
-                    });
+            let take = async |page| {
+                let (bytes, count) = if args.format == ExportFormat::Json {
+                    pages::lines(page, args.prefix.as_bytes(), number).map_err(malformed)?
+                } else {
+                    commands_of(page, &args, &mut redis, &mut left_out)?
+                };
+                sink.write(&bytes)?;
+                records += count;
+                if let Some(progress) = &progress {
+                    progress.advance(&task, records, &numbers::count(records, "record"));
                 }
-                for record in page {
-                    match encode_record(record, number, args.format, &mut redis)? {
-                        Some(bytes) => sink.write(&bytes)?,
-                        None => left_out += 1,
-                    }
-                    records += 1;
-                    if let Some(progress) = progress.as_ref().filter(|_| records % PROGRESS_RECORDS == 0) {
-                        progress.advance(&task, records, &numbers::count(records, "record"));
-                    }
-                }
-                Ok(())
+                Ok(true)
             };
-            snapshot.read(&database, take).await?;
+            snapshot.read_pages(&database, take).await?;
         }
         let describe =
             |(number, name)| format!("the keys of database {number}, which are in namespace {name}");
@@ -247,20 +239,31 @@ fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> 
         .next("data export --format json     (has every kind of key)"))
 }
 
-/// Encodes a record. Returns `None` if the format cannot represent it.
-fn encode_record(
-    record: ExportedRecord,
-    database: u32,
-    format: ExportFormat,
+/// Returns the commands for the wanted records of a page, and the number of those records. Counts the records
+/// that the format cannot represent in `left_out` too.
+fn commands_of(
+    page: Vec<ExportedRecord>,
+    args: &Args,
     redis: &mut RedisCommands,
-) -> Result<Option<Vec<u8>>, CommandError> {
-    let bytes = match format {
-        ExportFormat::Json => Ok(Some(lines::record_line(&record, database).into_bytes())),
-        ExportFormat::Redis => redis.add(record).map(Some),
-        ExportFormat::Memcached => commands::memcached(&record),
-        ExportFormat::Rdb | ExportFormat::RdbRedis | ExportFormat::RdbValkey => Ok(None),
+    left_out: &mut u64,
+) -> Result<(Vec<u8>, u64), CommandError> {
+    let is_wanted = |record: &ExportedRecord| {
+        args.prefix.is_empty()
+            || record.key.to_bytes().is_ok_and(|key| key.starts_with(args.prefix.as_bytes()))
     };
-    bytes.map_err(invalid_record)
+    let (mut out, mut count) = (Vec::new(), 0);
+    for record in pages::batches(page).map_err(malformed)?.into_iter().flatten().filter(is_wanted) {
+        let bytes = match args.format {
+            ExportFormat::Memcached => commands::memcached(&record),
+            _ => redis.add(record).map(Some),
+        };
+        match bytes.map_err(invalid_record)? {
+            Some(bytes) => out.extend_from_slice(&bytes),
+            None => *left_out += 1,
+        }
+        count += 1;
+    }
+    Ok((out, count))
 }
 
 fn invalid_record(error: BadBase64) -> CommandError {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use dkc_archive::pages::{self, MalformedPage};
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, SnapshotPart};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -54,8 +55,12 @@ pub(crate) async fn with_snapshot<T>(
     outcome
 }
 
+pub(crate) fn malformed(error: MalformedPage) -> CommandError {
+    CommandError::bug(error.to_string())
+}
+
 impl Snapshot<'_> {
-    /// Passes each page of a namespace to `take`.
+    /// Passes the records of a namespace to `take`, in batches.
     pub(crate) async fn read(
         &mut self,
         namespace: &Namespace,
@@ -94,6 +99,23 @@ impl Snapshot<'_> {
         namespace: &Namespace,
         mut take: impl AsyncFnMut(Vec<ExportedRecord>) -> Result<bool, CommandError>,
     ) -> Result<(), CommandError> {
+        self.read_pages(namespace, async |page| {
+            for batch in pages::batches(page).map_err(malformed)? {
+                if !take(batch).await? {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        })
+        .await
+    }
+
+    /// Like [`Snapshot::read_while`], but passes on the servers' pages, which [`pages`] unpacks.
+    pub(crate) async fn read_pages(
+        &mut self,
+        namespace: &Namespace,
+        mut take: impl AsyncFnMut(Vec<ExportedRecord>) -> Result<bool, CommandError>,
+    ) -> Result<(), CommandError> {
         let inventory = &self.inventory;
         let lost = |reason: String| {
             let error = CommandError::new(&codes::DATA_REFUSED, "the snapshot cannot be read").cause(reason);
@@ -117,6 +139,7 @@ impl Snapshot<'_> {
                     tablet: *tablet,
                     namespace: namespace.clone(),
                     cursor,
+                    allows_runs: true,
                 };
                 let reply = client.ask(&request, PAGE_TIMEOUT).await.map_err(host_error)?;
                 let ControlReply::CutPage(Some(page)) = server::check_reply(self.cluster, reply)? else {

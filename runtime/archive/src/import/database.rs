@@ -267,7 +267,7 @@ mod tests {
         for record in LIMITS.records(saved).unwrap().into_iter().flat_map(|record| record.in_pieces(100_000))
         {
             let record: ExportedRecord =
-                serde_json::from_str(&crate::lines::record_line(&record, 0)).unwrap();
+                serde_json::from_str(&serde_json::to_string(&record).unwrap()).unwrap();
             assert_eq!(assembler.add(&record), Ok(None));
         }
         assembler.finish().unwrap()

@@ -283,6 +283,9 @@ pub enum ControlRequest {
         namespace: Namespace,
         /// The `next` value of the previous page, or `None` for the first page.
         cursor: Option<String>,
+        /// Whether the server may replace consecutive strings by a run (see [`packed`]).
+        #[serde(default)]
+        allows_runs: bool,
     },
     /// Executes independent commands concurrently. A command without a key goes to every tablet. After an
     /// error reply, any of them may have been executed.

@@ -1,7 +1,8 @@
-//! Packs the strings in a page of a backup, so that neither the server nor the shell builds a record for
-//! each.
+//! Packs the strings in a page of a backup or an export, so that neither the server nor the shell builds a
+//! record for each.
 //!
 //! A plus sign before the cursor of `CutPage` allows the server to replace consecutive strings by one *run*.
+//! `CutPageOf` has the field `allows_runs` for that.
 //!
 //! A run travels as a string record with `continues`, which a snapshot otherwise sets only for collections.
 //! For each string, its value holds a header in postcard's format, then the key, and then the value.
@@ -82,6 +83,12 @@ impl<'a> PackedString<'a> {
         Some(PackedString { key, value, attributes })
     }
 
+    /// Returns the string's ordinary record.
+    pub fn to_record(&self) -> ExportedRecord {
+        let content = ExportedContent::String(Blob::compact(self.value));
+        ExportedRecord::new(Blob::from_bytes(self.key), content, self.attributes, false)
+    }
+
     /// Appends the string's line in an export. It must equal the JSON of the ordinary record, because an
     /// incremental backup recognises unchanged records by their text.
     pub fn write_line(&self, out: &mut Vec<u8>) {
@@ -156,8 +163,7 @@ mod tests {
             let mut rest = &received[..];
             prop_assert_eq!([(); 3].map(|()| PackedString::unpack(&mut rest)), [Some(string), Some(string), None]);
 
-            let content = ExportedContent::String(Blob::compact(&value));
-            let record = ExportedRecord::new(Blob::from_bytes(&key), content, attributes, false);
+            let record = string.to_record();
             let mut line = Vec::new();
             string.write_line(&mut line);
             prop_assert_eq!(&line, &(serde_json::to_string(&record).unwrap() + "\n").into_bytes());

@@ -74,8 +74,8 @@ impl Handler for ServerControl {
                 ControlRequest::CutPage { id, tablet, cursor } => {
                     self.snapshot_page(id, tablet, cursor.as_deref()).await
                 }
-                ControlRequest::CutPageOf { id, tablet, namespace, cursor } => {
-                    self.snapshot_page_of(id, tablet, namespace, cursor.as_deref()).await
+                ControlRequest::CutPageOf { id, tablet, namespace, cursor, allows_runs } => {
+                    self.snapshot_page_of(id, tablet, namespace, cursor, allows_runs).await
                 }
                 ControlRequest::Execute { commands } => self.execute(&commands).await,
                 ControlRequest::Feed { request } => self.feed(&request).await,

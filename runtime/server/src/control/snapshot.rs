@@ -6,6 +6,7 @@ use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::control::packed::{self, PackedString};
 use dkc_cluster::control::{Blob, Cause, ControlReply, ExportedRecord, SnapshotPage};
 use dkc_cluster::ring::slot_of;
+use dkc_cluster::ring::upstream_marks::is_mark;
 use dkc_cluster::salvage::SlotRange;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::change::Attributes;
@@ -20,6 +21,13 @@ use crate::consistent_snapshot::ConsistentSnapshotError;
 
 /// The scan for a packed page ends with the key that brings it to this size. No larger value is packed.
 const PACKED_BYTES: usize = 2 * 1024 * 1024;
+
+/// Whether a page has the marks of a migration from an upstream, which only a backup needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Marks {
+    Kept,
+    Omitted,
+}
 
 impl From<ConsistentSnapshotError> for DataRequestError {
     fn from(error: ConsistentSnapshotError) -> DataRequestError {
@@ -58,13 +66,8 @@ impl ServerControl {
             Ok(open) => open,
             Err(error) => return open_error_reply(error),
         };
-        // A page takes milliseconds and may wait for the disk, so it must not hold a thread that serves
-        // clients.
         let cursor = cursor.map(str::to_owned);
-        let read = async move { page_reply(page_of((&open, false), tablet, cursor.as_deref()).await) };
-        dkc_platform::task::spawn_long(read)
-            .await
-            .unwrap_or_else(|error| ControlReply::refusal(error.to_string()))
+        page_on_own_thread(async move { page_of((&open, false), tablet, cursor.as_deref()).await }).await
     }
 
     pub(crate) async fn snapshot_page_of(
@@ -72,19 +75,35 @@ impl ServerControl {
         id: u64,
         tablet: TabletId,
         namespace: Namespace,
-        cursor: Option<&str>,
+        cursor: Option<String>,
+        allows_runs: bool,
     ) -> ControlReply {
         let open = match self.server.cuts().open(id, tablet) {
             Ok(open) => open,
             Err(error) => return open_error_reply(error),
         };
-        let read = async {
-            let place = cursor.map_or(Ok(start_position(tablet)), ExportPosition::parse)?;
-            let (records, next) = read_page(&ExportSource::Frozen(&open), &namespace, tablet, place).await?;
-            let records = ExportSource::Frozen(&open).without_marks(&namespace, records).await?;
+        page_on_own_thread(async move {
+            let place = cursor.as_deref().map_or(Ok(start_position(tablet)), ExportPosition::parse)?;
+            let source = ExportSource::Frozen(&open);
+            let (records, next) = if allows_runs && place.within.is_none() {
+                read_packed_page(&open, &namespace, tablet, &place.at.after, Marks::Omitted).await?
+            } else {
+                let (records, next) = read_page(&source, &namespace, tablet, place).await?;
+                (source.without_marks(&namespace, records).await?, next)
+            };
             Ok(SnapshotPage { namespace, records, next: next.map(|place| place.text()) })
-        };
-        page_reply(read.await)
+        })
+        .await
+    }
+}
+
+/// A page takes milliseconds and may wait for the disk, so it must not hold a thread that serves clients.
+async fn page_on_own_thread(
+    read: impl Future<Output = Result<SnapshotPage, DataRequestError>> + Send + 'static,
+) -> ControlReply {
+    match dkc_platform::task::spawn_long(read).await {
+        Ok(page) => page.map_or_else(error_reply, |page| ControlReply::CutPage(Some(page))),
+        Err(error) => ControlReply::refusal(error.to_string()),
     }
 }
 
@@ -93,10 +112,6 @@ fn open_error_reply(error: ConsistentSnapshotError) -> ControlReply {
         ConsistentSnapshotError::Gone => ControlReply::CutPage(None),
         error => error_reply(error.into()),
     }
-}
-
-fn page_reply(page: Result<SnapshotPage, DataRequestError>) -> ControlReply {
-    page.map_or_else(error_reply, |page| ControlReply::CutPage(Some(page)))
 }
 
 /// Reads a page of a stopped server's tablet for a recovery. Only records in `slots` are returned.
@@ -135,7 +150,7 @@ async fn page_of(
     let Some(namespace) = namespaces.get(index) else { return Ok(SnapshotPage::default()) };
     let source = if is_damaged { ExportSource::Remains(open) } else { ExportSource::Frozen(open) };
     let (records, next) = if cursor.is_some_and(packed::allows_runs) && place.within.is_none() {
-        read_packed_page(open, namespace, tablet, &place.at.after).await?
+        read_packed_page(open, namespace, tablet, &place.at.after, Marks::Kept).await?
     } else {
         read_page(&source, namespace, tablet, place).await?
     };
@@ -198,22 +213,35 @@ async fn read_packed_page(
     namespace: &Namespace,
     tablet: TabletId,
     after: &[u8],
+    marks: Marks,
 ) -> Result<Page, DataRequestError> {
     // Each key that needs a lookup, with the run of strings before it.
     let mut others: Vec<(Vec<u8>, Bytes)> = Vec::new();
     let (mut run, mut page_bytes) = (Vec::new(), 0);
-    let scanned = open.scan_records(namespace, after, |key, string| {
-        page_bytes += key.len() + string.map_or(0, |string| string.value.len());
-        match string {
-            Some(RecordRef { value, flags, expires_at_ms, recache, .. }) if value.len() <= PACKED_BYTES => {
-                PackedString { key, value, attributes: Attributes { flags, expires_at_ms, recache } }
-                    .pack(&mut run);
+    let mut next: Option<Bytes> = None;
+    // A scan may find only the rows of other namespaces.
+    for _ in 0..SCANS_MAX {
+        let scanned = open.scan_records(namespace, next.as_deref().unwrap_or(after), |key, string| {
+            page_bytes += 1 + key.len() + string.map_or(0, |string| string.value.len());
+            match string {
+                Some(RecordRef { value, modified_at_ms, expires_at_ms, .. })
+                    if marks == Marks::Omitted
+                        && is_mark(key, value.len() as u64, modified_at_ms, expires_at_ms) => {}
+                Some(RecordRef { value, flags, expires_at_ms, recache, .. })
+                    if value.len() <= PACKED_BYTES =>
+                {
+                    PackedString { key, value, attributes: Attributes { flags, expires_at_ms, recache } }
+                        .pack(&mut run);
+                }
+                _ => others.push((std::mem::take(&mut run), Bytes::copy_from_slice(key))),
             }
-            _ => others.push((std::mem::take(&mut run), Bytes::copy_from_slice(key))),
+            page_bytes < PACKED_BYTES && others.len() < PAGE_KEYS_MAX as usize
+        });
+        next = scanned.map_err(|error| DataRequestError::Bad(error.to_string()))?;
+        if next.is_none() || page_bytes > 0 {
+            break;
         }
-        page_bytes < PACKED_BYTES && others.len() < PAGE_KEYS_MAX as usize
-    });
-    let next = scanned.map_err(|error| DataRequestError::Bad(error.to_string()))?;
+    }
     let keys: Vec<Bytes> = others.iter().map(|(_, key)| key.clone()).collect();
     let (found, stop) = ExportSource::Frozen(open).read_all(tablet, namespace, keys).await?;
     let (mut found, mut records) = (found.into_iter().peekable(), Vec::new());
