@@ -187,6 +187,9 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         output: &mut Output,
     ) -> impl Future<Output = ()> + Send;
 
+    /// Removes the requests from the input that [`Self::execute_alone`] has answered besides its own.
+    fn finish_alone(&mut self, _input: &mut BytesMut) {}
+
     /// Refuses the incomplete request at the start of the input, because there is no memory for the rest of
     /// it, and discards its remaining bytes. [`Flow::Stop`] ends the connection.
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow;

@@ -143,6 +143,16 @@ impl WaitState {
         self.is_idle.load(Ordering::Relaxed)
     }
 
+    /// Runs the work until it ends or is in an idle wait. Returns whether it has ended.
+    pub(crate) fn finishes_before_idle(&self, mut work: Pin<&mut impl Future>) -> impl Future<Output = bool> {
+        poll_fn(move |context| {
+            if !self.is_idle() && work.as_mut().poll(context).is_ready() {
+                return Poll::Ready(true);
+            }
+            if self.is_idle() { Poll::Ready(false) } else { Poll::Pending }
+        })
+    }
+
     /// Runs the connection's work in its own task. Returns `None` as soon as the pair has stopped and the
     /// work is in an idle wait.
     pub(crate) fn unless_idle_at_end<F: Future>(

@@ -262,14 +262,26 @@ impl<P: Protocol> Connection<'_, P> {
                 return false;
             }
             self.note(WaitReason::Others);
-            tokio::select! {
-                () = self.protocol.execute_alone(request, &self.share, &self.wait_state, &mut self.output) => {}
-                () = self.socket.until_closed(&mut self.input, READ_BYTES, &self.service.memory) => return false,
+            let (wait_state, mut has_begun) = (&self.wait_state, false);
+            let mut work =
+                pin!(self.protocol.execute_alone(request, &self.share, wait_state, &mut self.output));
+            let is_closed = tokio::select! {
+                biased;
+                () = self.socket.until_closed(&mut self.input, READ_BYTES, &self.service.memory) => true,
+                () = async {
+                    has_begun = true;
+                    work.as_mut().await
+                } => false,
+            };
+            // A pop may be under way, and a client that has only ended its input still reads the reply.
+            if is_closed && !(has_begun && wait_state.finishes_before_idle(work).await) {
+                return false;
             }
         } else if !(self.socket.is_broken() && P::only_reads(&request)) {
             self.note(WaitReason::NotWaiting);
             self.protocol.execute_alone(request, &self.share, &self.wait_state, &mut self.output).await;
         }
+        self.protocol.finish_alone(&mut self.input);
         let bytes = self.output.len().saturating_sub(bytes_before);
         self.service.activity.record_alone(self.protocol.meter(), name, started, bytes);
         self.protocol.finish_replies(false, &mut self.output);

@@ -3,7 +3,7 @@
 //! many clients with the same keys, only the earliest stay in that queue (see `waiters.rs`). Keys in several
 //! slots can have several leaders (see `leader_queues.rs`).
 //!
-//! *Invariant:* a stopping pair cancels only the wait in the queue, never a pop.
+//! *Invariant:* a stopping pair or a disconnect cancels only a read or a wait, never a pop.
 
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::Resp;
 use super::answer::unpack_reply;
 use super::leader_queues::LeaderQueues;
+use super::look_ahead::{Pops, is_empty_reply};
 use super::waiters::Waiter;
 use crate::output::Output;
 use crate::timeouts::WaitState;
@@ -113,8 +114,21 @@ impl Resp {
         let (mut unblock, mut ticket, mut blocked) = (Some(unblock), None, None);
         let rights = |resp: &Resp| resp.user.as_ref().map(|(_, user)| user.rights());
         let allowed_by = rights(self);
+        wait_state.set_idle(true);
         let mut is_turn = std::mem::take(&mut self.has_popped_at_once)
             || self.may_have_element(&blocking.operation, &checks).await;
+        wait_state.set_idle(false);
+        if is_turn {
+            self.follow_move();
+            match self.pop_together(&blocking.operation, output).await {
+                Pops::Answered => {
+                    self.has_popped_at_once = true;
+                    return;
+                }
+                Pops::Empty => is_turn = false,
+                Pops::NotTried => {}
+            }
+        }
         let mut waiter: Option<Waiter<'_>> = None;
         let mut queues = LeaderQueues::new(service.clone());
         loop {
@@ -250,10 +264,6 @@ fn wait_for_new_entries(operation: &mut Operation) -> Option<Operation> {
     let after = starts.iter().map(|start| start.waits_after()).collect();
     let act = StreamAct::Read { others: others.clone(), after, count: *count }.into();
     Some(Operation { key: operation.key.clone(), act: std::mem::replace(&mut operation.act, act) })
-}
-
-fn is_empty_reply(answer: &Value) -> bool {
-    matches!(answer, Value::Nil | Value::NilArray | Value::Integer(0))
 }
 
 /// Returns one read for each source key of a pop, which tests whether that key has an element.

@@ -18,6 +18,7 @@ mod inbox;
 mod introspection;
 mod key_events;
 mod leader_queues;
+mod look_ahead;
 mod pubsub;
 mod repeats;
 mod saved;
@@ -56,6 +57,7 @@ use futures::future::BoxFuture;
 use introspection::discovery::ExpectedRole;
 use introspection::role::ROLE;
 use introspection::statistics::Statistics;
+use look_ahead::LookAhead;
 use pubsub::hub::Hubs;
 use pubsub::subscriber::Subscriber;
 use repeats::Repeats;
@@ -145,7 +147,7 @@ pub(super) struct Resp {
     queued_words: QueuedWords,
     /// The words and the progress of the blocking command that is being executed, for a restart.
     blocked: Option<Box<(Vec<Bytes>, WaitProgress)>>,
-    /// Whether the last blocking command found an element without waiting. The queue then probably has more,
+    /// Whether the last blocking command ended without waiting. The queue then probably has more elements,
     /// so the next one pops without a read first.
     has_popped_at_once: bool,
     /// After a restart, the progress of the next command, which was blocked in the previous program.
@@ -161,6 +163,7 @@ pub(super) struct Resp {
     /// True if `CLIENT REPLY` suppresses the reply to the command that was parsed last.
     is_reply_suppressed: bool,
     repeats: Repeats,
+    ahead: LookAhead,
     /// Partial results of a multi-key command that continues in the next batch.
     gathered: Vec<Value>,
     /// The number of elements that the slave has yet to write for an `MGET` across slots, after the array's
@@ -283,6 +286,7 @@ impl Protocol for Resp {
             unanswered: ReplySuppression::default(),
             is_reply_suppressed: false,
             repeats: Repeats::None,
+            ahead: LookAhead::default(),
             gathered: Vec::new(),
             elements_left: 0,
             is_closing: false,
@@ -311,22 +315,24 @@ impl Protocol for Resp {
     }
 
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Resp> {
-        if let Some(parsed) = self.postponed.take() {
-            return self.as_barrier(*parsed);
+        let parsed = match self.postponed.take() {
+            Some(parsed) => *parsed,
+            None if self.is_closing => return ParseOutcome::Close,
+            None => loop {
+                let mut parsed = self.next(input);
+                self.apply_suppression(&mut parsed);
+                if self.preamble.is_empty() && matches!(parsed, ParseOutcome::Request(_)) {
+                    return parsed;
+                }
+                if let Some(parsed) = self.defer_watch(parsed) {
+                    break parsed;
+                }
+            },
+        };
+        if let ParseOutcome::Alone(request) = &parsed {
+            self.look_ahead(request, input);
         }
-        if self.is_closing {
-            return ParseOutcome::Close;
-        }
-        loop {
-            let mut parsed = self.next(input);
-            self.apply_suppression(&mut parsed);
-            if self.preamble.is_empty() && matches!(parsed, ParseOutcome::Request(_)) {
-                return parsed;
-            }
-            if let Some(parsed) = self.defer_watch(parsed) {
-                return self.as_barrier(parsed);
-            }
-        }
+        self.as_barrier(parsed)
     }
 
     fn adopt_serving_name(&mut self) -> bool {
@@ -396,6 +402,10 @@ impl Protocol for Resp {
             || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_) | Alone::Exec);
         let output = if wants_reply { output } else { &mut discarded };
         self.carry_out(request, share, wait_state, output).await;
+    }
+
+    fn finish_alone(&mut self, input: &mut BytesMut) {
+        self.drop_answered(input);
     }
 
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow {

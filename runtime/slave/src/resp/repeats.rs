@@ -1,11 +1,13 @@
-//! Answers a series of `DBSIZE` or `RANDOMKEY` commands in a pipeline with few requests. Tools that sample a
-//! database send such series, and these commands cannot join a batch.
+//! Answers a series of `DBSIZE`, `RANDOMKEY` or `SCAN` commands in a pipeline with few requests. Tools that
+//! sample a database send such series, and these commands cannot join a batch.
 //!
 //! *Invariant:* a kept reply is used only for a command that had arrived before the reply was requested, and
 //! only if no other command came in between. So the reply is as current as one of its own would be.
 
+use std::collections::VecDeque;
+
 use dkc_kv::Value;
-use dkc_resp::Request;
+use dkc_resp::{Request, Scan};
 
 /// The number of keys that are drawn together from the second `RANDOMKEY` of a series on.
 const DRAWS_TOGETHER: usize = 64;
@@ -17,6 +19,7 @@ pub(super) enum Repeats {
     None,
     Count(Value),
     RandomKeys(Vec<Value>),
+    Scans(VecDeque<(Scan, Value)>),
 }
 
 impl Repeats {
@@ -26,6 +29,9 @@ impl Repeats {
             (Repeats::None, _) => None,
             (Repeats::Count(count), Request::Count) => Some(count.clone()),
             (Repeats::RandomKeys(keys), Request::RandomKey) => keys.pop(),
+            (Repeats::Scans(all), Request::Scan(scan)) if all.front().is_some_and(|next| next.0 == *scan) => {
+                all.pop_front().map(|(_, page)| page)
+            }
             _ => {
                 *self = Repeats::None;
                 None

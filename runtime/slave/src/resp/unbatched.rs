@@ -88,7 +88,7 @@ impl Resp {
         let mut moves = 0;
         loop {
             let listed = match request {
-                Request::Scan(scan) => self.scan(scan.clone()).await,
+                Request::Scan(scan) => self.scan_series(scan).await,
                 Request::Keys { pattern } => self.keys(pattern).await,
                 _ => self.random_keys(self.repeats.draws()).await.map(|mut keys| {
                     let key = keys.pop().unwrap_or(Value::Nil);

@@ -19,8 +19,11 @@ use dkc_resp::{Cursor, Scan};
 use dkc_router::RouteError;
 use dkc_tablet::ANSWER_MAX_BYTES;
 use dkc_tablet::rows::data_row;
+use futures::future::join_all;
+use tokio::sync::OnceCell;
 
 use super::Resp;
+use super::repeats::Repeats;
 use crate::keys::slot_of_row;
 use format::CursorFormat;
 use positions::ScanPosition;
@@ -42,8 +45,27 @@ const KEYS_SOFT_MAX: usize = 100_000;
 const KEY_OVERHEAD_BYTES: usize = 16;
 
 impl Resp {
-    pub(super) async fn scan(&self, scan: Scan) -> Result<Value, RouteError> {
-        let format = self.cursor_format(scan.cursor).await?;
+    /// Executes a scan, and those that follow it in the input. Equal scans share their page.
+    pub(super) async fn scan_series(&mut self, first: &Scan) -> Result<Value, RouteError> {
+        let (later, has_twin) = (std::mem::take(&mut self.ahead.scans), OnceCell::new());
+        let mut distinct = vec![first];
+        for scan in &later {
+            if !distinct.contains(&scan) {
+                distinct.push(scan);
+            }
+        }
+        let mut pages = join_all(distinct.iter().map(|scan| self.scan(scan, &has_twin))).await;
+        // A scan that has failed runs again in its turn.
+        let with_page = |scan: &Scan| {
+            let page = pages[distinct.iter().position(|other| *other == scan)?].clone();
+            Some((scan.clone(), page.ok()?))
+        };
+        self.repeats = Repeats::Scans(later.iter().map_while(with_page).collect());
+        pages.swap_remove(0)
+    }
+
+    async fn scan(&self, scan: &Scan, has_twin: &OnceCell<bool>) -> Result<Value, RouteError> {
+        let format = self.cursor_format(scan.cursor, has_twin).await?;
         let range = scan.pattern.as_ref().and_then(|pattern| PrefixRange::of(&self.namespace, pattern));
         let (mut keys, next) =
             self.step(format, format.parse(scan.cursor), scan.count.min(COUNT_MAX), range).await?;
@@ -58,13 +80,17 @@ impl Resp {
 
     /// Chooses the format for one step. A slave may not have seen the switch, so it asks a server unless it
     /// remembers the cursor under this name.
-    async fn cursor_format(&self, number: u64) -> Result<CursorFormat, RouteError> {
+    async fn cursor_format(&self, number: u64, answer: &OnceCell<bool>) -> Result<CursorFormat, RouteError> {
         let position = self.service.common.scan_positions.get(&self.namespace, Cursor::of(number & !1));
         let has_twin = if position.is_some() {
             number % 2 == 1
         } else {
-            let query = Read::Channels(Box::new(twin_query(&self.namespace)));
-            self.service.router.execute(Command::Read(query)).await? == Reply::Value(Value::OKAY)
+            let ask = || async {
+                let query = Read::Channels(Box::new(twin_query(&self.namespace)));
+                let reply = self.service.router.execute(Command::Read(query)).await;
+                reply.map(|reply| reply == Reply::Value(Value::OKAY))
+            };
+            *answer.get_or_try_init(ask).await?
         };
         let is_spread = self.namespace.tag().is_none();
         Ok(if has_twin { CursorFormat::Twin { is_spread } } else { CursorFormat::Plain })
