@@ -2,12 +2,12 @@
 
 use dkc_base::ids::{ClusterName, DATABASES, Namespace};
 use dkc_cluster::config::{Pair, Protocol};
-use dkc_inventory::enrolled::granted;
+use dkc_inventory::enrolled::{granted, tokens};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::ring_facts::RingFacts;
 
-use crate::errors::CommandError;
+use crate::errors::{CommandError, codes};
 use crate::execution::session::Session;
 use crate::hosts::observe::{self, DOWN_TIMEOUT, Scope};
 
@@ -31,6 +31,9 @@ pub(crate) async fn has_databases(
     if is_redis != Some(true) {
         return Ok(is_redis);
     }
+    if tokens(&inventory, &observed, cluster).is_none() {
+        return Ok(None);
+    }
     let is_alone = |first: &Namespace| {
         first.database(DATABASES - 1).is_ok() && named_in(&inventory, &observed, cluster, first).is_empty()
     };
@@ -44,7 +47,14 @@ pub(crate) async fn named_databases(
     first: &Namespace,
 ) -> Result<Vec<Namespace>, CommandError> {
     let inventory = session.inventory()?;
-    Ok(named_in(&inventory, &observe_servers(session, &inventory, cluster).await, cluster, first))
+    let observed = observe_servers(session, &inventory, cluster).await;
+    if tokens(&inventory, &observed, cluster).is_none() {
+        let message = format!("no server of {cluster} has told which namespaces its tokens grant");
+        return Err(
+            CommandError::unchanged(&codes::UNREACHABLE, message).next(format!("status -n {cluster}"))
+        );
+    }
+    Ok(named_in(&inventory, &observed, cluster, first))
 }
 
 fn named_in(
