@@ -138,7 +138,9 @@ fn applications_and_backups_continue_through_an_upgrade_a_rollback_and_another_u
     lab.sh("admin", "cat /root/inventory/inventory.yaml").ok().says("- name: shop").says("- name: pages");
     // A rollback after the conversion gives the old shell its file back.
     new.run("upgrade c1 --rollback --yes");
-    ["status -n c0", "undo --dry-run", "show pair"].into_iter().for_each(|line| drop(old.run(line)));
+    ["status -n c0", "history", "undo --dry-run", "show pair"]
+        .into_iter()
+        .for_each(|line| drop(old.run(line)));
     new.run("--yes -c 'upgrade c1; upgrade c1 --finish'");
     let described = new.run_quietly("show cluster c0 --spec").ok().says("DKC_APP_API_PASSWORD").stdout;
     lab.on("admin", &["sh", "-c", r#"printf %s "$0" > /root/c0.yaml"#, &described]).ok();

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use dkc_base::ids::HostAddress;
+use dkc_cluster::config::Vocabulary;
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::yaml::{self, FileVersion};
@@ -141,7 +142,13 @@ impl Store {
     fn convert_generations(&self) -> Result<(), CommandError> {
         let read = |kept: GenerationFile| Some((self.load_generation(kept.generation).ok()?, kept.file));
         // A generation's details may be in a later one's file, so all are read first.
-        for (inventory, file) in Vec::from_iter(self.generations()?.into_iter().filter_map(read)) {
+        for (mut inventory, file) in Vec::from_iter(self.generations()?.into_iter().filter_map(read)) {
+            let own = inventory.clusters.values_mut().map(|cluster| &mut cluster.parameters);
+            for (name, value) in own.chain(inventory.configs.values_mut()).flatten() {
+                if let Some(nearest) = Vocabulary::PREVIOUS.nearest_setting(name, value) {
+                    *value = nearest;
+                }
+            }
             write_details(&self.kept_details_file(inventory.generation), &details_of(&inventory))?;
             let (plain, before) = (self.save_holds(inventory.without_side_fields())?, files::read(&file)?);
             files::replace(
