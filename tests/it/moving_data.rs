@@ -55,6 +55,25 @@ fn an_export_shows_one_moment_and_names_what_it_cannot_hold() {
     loopback.dkc(&format!("{export} --database 3")).ok().says("\"job\"");
 }
 
+/// Users keep such files, so this sample never changes.
+#[test]
+fn an_export_of_format_2_restores_each_database() {
+    const SAMPLE: &str = r#"{"dkc_export":{"format":2,"cluster":"c0","namespace":"{app}"}}
+{"key":{"text":"job"},"type":"string","value":{"text":"zero"}}
+{"database":3,"key":{"text":"job"},"type":"list","value":[{"text":"three"}]}
+{"end":{"records":2}}
+"#;
+    let loopback = Loopback::registered(1);
+    let [port] = slaves(&loopback, [("c0", "{app}")]);
+    let file = loopback.stage.state().join("sample.jsonl");
+    std::fs::write(&file, SAMPLE).unwrap();
+    loopback.ok(&format!("data import -n c0 {}", file.display()));
+    let mut client = Client::to(&port);
+    assert_eq!(last(&mut client, "get job"), "zero");
+    assert_eq!(last(&mut client, "select 3 ; lindex job 0"), "three");
+    assert_eq!(loopback.ok("data export -n c0 --namespace {app}"), SAMPLE);
+}
+
 #[test]
 fn an_import_goes_to_the_namespace_of_its_file_and_replaces_keys_only_with_the_word() {
     let loopback = Loopback::registered(1);

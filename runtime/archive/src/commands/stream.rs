@@ -75,9 +75,8 @@ impl RedisCommands {
 
     /// Returns the commands that end the present database and select another one.
     pub fn select(&mut self, database: u32) -> Result<Vec<u8>, BadBase64> {
-        let number = database.to_string();
-        let select = format!("*2\r\n$6\r\nSELECT\r\n${}\r\n{number}\r\n", number.len());
-        Ok([self.finish()?, select.into_bytes()].concat())
+        let select = dkc_resp::command(&[b"SELECT", database.to_string().as_bytes()]);
+        Ok([&self.finish()?[..], &select[..]].concat())
     }
 
     /// Returns the commands of the stream that is still held.
