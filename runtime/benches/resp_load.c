@@ -15,7 +15,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { CLIENTS_MAX = 1024, BUFFER_BYTES = 16384, SILENCE_MAX_MS = 60000 };
+enum { CLIENTS_MAX = 1024, BUFFER_BYTES = 16384, REQUEST_BYTES = 131072, SILENCE_MAX_MS = 60000 };
 
 struct client {
     int socket;
@@ -40,7 +40,7 @@ static char random_digit(void) {
 }
 
 static void send_request(struct client *client, const char *pattern, int commands) {
-    char request[BUFFER_BYTES];
+    char request[REQUEST_BYTES];
     ssize_t length = 0;
     for (; *pattern; pattern++) request[length++] = *pattern == '#' ? random_digit() : *pattern;
     client->missing_lines = commands;
@@ -68,7 +68,7 @@ int main(int count, char **arguments) {
     if (count != 6) errx(2, "usage: resp_load PORT CLIENTS SECONDS COMMANDS REQUEST");
     int active = atoi(arguments[2]), commands = atoi(arguments[4]), poller = epoll_create1(0), yes = 1;
     const char *pattern = arguments[5];
-    if (active > CLIENTS_MAX || strlen(pattern) > BUFFER_BYTES) errx(2, "too many clients or bytes");
+    if (active > CLIENTS_MAX || strlen(pattern) > REQUEST_BYTES) errx(2, "too many clients or bytes");
     struct sockaddr_in address = {
         .sin_family = AF_INET, .sin_port = htons(atoi(arguments[1])), .sin_addr = {htonl(INADDR_LOOPBACK)}};
     static struct client clients[CLIENTS_MAX];

@@ -76,7 +76,7 @@ class Cluster:
         self.shell("register host --local --data-dir", self.data, "127.0.0.1")
         self.shell("register cluster -n c0", *options, *new_members())
         self.shell("register slave --cluster c0 --host 127.0.0.1 --id 1")
-        self.shell("register pair --id 1 --protocol", spread_protocol, "--listen", f"127.0.0.1:{self.spread.port}")
+        self.shell("register pair --id 1 --namespace default --protocol", spread_protocol, "--listen", f"127.0.0.1:{self.spread.port}")
         self.shell("register pair --id 1 --protocol redis --namespace app --one-slot --listen", f"127.0.0.1:{self.one_slot.port}")
         self.shell("deploy --yes")
 
