@@ -22,6 +22,7 @@
 //!   +------- Tls, kept valid by Certificates --------+
 //! ```
 //!
+//! After the handshake, two nodes of one process can exchange their frames in memory (`in_memory.rs`).
 //! A busy connection to a server with many threads gets further connections (`lanes.rs`).
 //!
 //! Apart from that, `redis_client.rs` connects to the Redis or memcached from which data moves into dkc.
@@ -59,6 +60,7 @@ pub mod enrol;
 mod handshakes;
 pub mod http;
 pub mod identity;
+mod in_memory;
 mod incarnations;
 mod lane_keeper;
 mod lanes;
@@ -102,6 +104,7 @@ use dkc_cluster::wire::Refusal;
 pub use download::Download;
 pub use handshakes::{Eviction, HandshakeSlot, Handshakes, MemberSources};
 pub use identity::{Identity, IdentityError, NodeRole, Peer};
+pub use in_memory::connect_in_memory;
 pub use large_frames::{LARGE_FRAME_BYTES, LargeFrames};
 pub use listener::{Admit, Listener};
 pub use peers::{ALL_CONNECTED_MAX, Link, LinkState, Peers, is_large};

@@ -113,6 +113,44 @@ async fn lanes_follow_the_load_within_their_own_limit_and_end_with_the_main_conn
     until_closed(lanes).await;
 }
 
+/// Sends 8 MB to an echo, and returns whether the TCP connection has carried them.
+async fn crosses_tcp(tls: &Tls, address: SocketAddr) -> bool {
+    let (stream, wire, ..) =
+        stream::open(tls, Alpn::Slave, &target(address), &Default::default()).await.unwrap();
+    let packets = stream::packet_counts(&stream);
+    let (mut frames, sender) = connection::open(stream, wire);
+    sender.send(Kind::Hello, 0, GroupId::META, &hello_of(tls.identity()).encode()).unwrap();
+    assert_eq!(frames.next_frame().await.unwrap().kind, Kind::HelloAccepted);
+    frames.allow_large_frames();
+    let body = Vec::from_iter((0..8_000_000_u32).map(|at| (at % 251) as u8));
+    sender.send(Kind::Request, 1, GroupId(3), &body).unwrap();
+    assert!(frames.next_batch().await.unwrap()[0].body == body);
+    packets.backlog().unwrap().acked_bytes > body.len() as u64
+}
+
+#[tokio::test]
+async fn nodes_of_one_process_authenticate_and_then_use_memory() {
+    let authority = Authority::new();
+    let (address, slave) = (echo(authority.tls(NodeRole::Server), 100).await, authority.tls(NodeRole::Slave));
+    let foreign = Authority::new().tls(NodeRole::Slave);
+    let refusal = outcome(&foreign, Alpn::Slave, address).await;
+    assert!(crosses_tcp(&slave, address).await);
+    connect_in_memory(target(address).address);
+    assert!(!crosses_tcp(&slave, address).await);
+    assert_eq!(outcome(&foreign, Alpn::Slave, address).await, refusal);
+
+    // A proxy accepts the offered connection itself, as a server in another process does.
+    let proxy = tokio::net::TcpListener::bind(free_address()).await.unwrap();
+    let proxy_address = proxy.local_addr().unwrap();
+    tokio::spawn(async move {
+        let (mut near, mut far) =
+            (proxy.accept().await.unwrap().0, TcpStream::connect(address).await.unwrap());
+        tokio::io::copy_bidirectional(&mut near, &mut far).await
+    });
+    connect_in_memory(target(proxy_address).address);
+    assert!(crosses_tcp(&slave, proxy_address).await);
+}
+
 #[tokio::test]
 async fn small_frames_reuse_the_first_buffer_page_without_overwriting_frames_in_use() {
     let authority = Authority::new();

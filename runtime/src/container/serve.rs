@@ -256,6 +256,7 @@ async fn run_nodes(
     slave: (PathBuf, NodeConfig),
 ) -> Result<(), Failure> {
     let mut signal = std::pin::pin!(signals.next());
+    server.1.servers.iter().for_each(|own| dkc_net::connect_in_memory(own.address.clone()));
     let mut server_node = RunningNode::start(&server.0, server.1);
     // The ports open only when the server can answer, so an open port means that the store is ready.
     let found = move || node::send_request(&server.0, &ControlRequest::Found, BOOTSTRAP_TIMEOUT);
