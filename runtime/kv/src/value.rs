@@ -21,7 +21,7 @@ pub const SCRIPT_DEPTH_MAX: u8 = 32;
 /// one level to a script's reply.
 const DEPTH_MAX: u8 = SCRIPT_DEPTH_MAX + 2;
 /// The elements of an array for which decoding makes room before it has read them.
-const RESERVED_VALUES: usize = 64;
+const RESERVED_VALUES: usize = 256;
 
 /// A floating-point number with a total order. Two scores are equal if their bits are equal.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -319,13 +319,23 @@ impl Value {
 
     /// Reads a value. It refuses unknown tags, excessive nesting and counts that exceed the remaining bytes.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Value, BadBytes> {
-        decode(reader, DEPTH_MAX)
+        decode(reader.u8()?, reader, DEPTH_MAX)
     }
 }
 
+/// Most elements of a long reply are texts, so this function, `put_all` and `decode_all` test for them first.
 #[inline(never)]
 fn size_of_all(all: &[Value]) -> usize {
-    all.iter().map(Value::size_bytes).sum()
+    let size = |value: &Value| match value {
+        Value::Text(text) => size_of::<Value>() + text.len(),
+        other => size_of_other(other),
+    };
+    all.iter().map(size).sum()
+}
+
+#[inline(never)]
+fn size_of_other(value: &Value) -> usize {
+    value.size_bytes()
 }
 
 fn put_number(tag: u8, number: u64, out: &mut BytesMut) {
@@ -333,6 +343,7 @@ fn put_number(tag: u8, number: u64, out: &mut BytesMut) {
     out.put_u64(number);
 }
 
+#[inline]
 fn put_text(tag: u8, text: &[u8], out: &mut BytesMut) {
     let [a, b, c, d] = (text.len() as u32).to_be_bytes();
     out.reserve(5 + text.len());
@@ -343,11 +354,16 @@ fn put_text(tag: u8, text: &[u8], out: &mut BytesMut) {
 fn put_all(tag: u8, all: &[Value], out: &mut BytesMut) {
     out.put_u8(tag);
     out.put_u32(all.len() as u32);
-    all.iter().for_each(|value| value.encode(out));
+    for value in all {
+        match value {
+            Value::Text(text) => put_text(tag::TEXT, text, out),
+            other => other.encode(out),
+        }
+    }
 }
 
-fn decode(reader: &mut Reader<'_>, depth: u8) -> Result<Value, BadBytes> {
-    Ok(match reader.u8()? {
+fn decode(tag: u8, reader: &mut Reader<'_>, depth: u8) -> Result<Value, BadBytes> {
+    Ok(match tag {
         tag::NIL => Value::Nil,
         tag::NIL_ARRAY => Value::NilArray,
         tag::WORD => Value::Word(reader.bytes()?),
@@ -380,7 +396,10 @@ fn decode_all(reader: &mut Reader<'_>, depth: u8) -> Result<Vec<Value>, BadBytes
     // A `Value` is much larger than its smallest encoding, so a long vector grows only as values are decoded.
     let mut all = Vec::with_capacity(count.min(RESERVED_VALUES));
     for _ in 0..count {
-        all.push(decode(reader, depth - 1)?);
+        match reader.u8()? {
+            tag::TEXT => all.push(Value::Text(reader.bytes()?)),
+            other => all.push(decode(other, reader, depth - 1)?),
+        }
     }
     Ok(all)
 }

@@ -127,6 +127,7 @@ pub fn write_error(out: &mut BytesMut, text: &str) {
 }
 
 /// Appends the header of a bulk string. The caller must append `length` bytes and CRLF.
+#[inline]
 pub fn write_bulk_head(out: &mut BytesMut, length: usize) {
     write_number(out, b'$', length as i64);
 }
@@ -144,6 +145,7 @@ pub fn write_array_head(out: &mut BytesMut, count: usize) {
     write_number(out, b'*', count as i64);
 }
 
+#[inline]
 fn write_bulk(out: &mut BytesMut, text: &[u8]) {
     out.reserve(text.len() + 24);
     write_bulk_head(out, text.len());
@@ -151,7 +153,19 @@ fn write_bulk(out: &mut BytesMut, text: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
+/// Most numbers are short lengths. A line of a fixed size needs no call of `memcpy`.
+#[inline]
 fn write_number(out: &mut BytesMut, mark: u8, number: i64) {
+    let digit = |unit: i64| b'0' + (number / unit % 10) as u8;
+    match number {
+        0..10 => out.put_slice(&[mark, digit(1), b'\r', b'\n']),
+        10..100 => out.put_slice(&[mark, digit(10), digit(1), b'\r', b'\n']),
+        100..1000 => out.put_slice(&[mark, digit(100), digit(10), digit(1), b'\r', b'\n']),
+        _ => write_long_number(out, mark, number),
+    }
+}
+
+fn write_long_number(out: &mut BytesMut, mark: u8, number: i64) {
     out.put_u8(mark);
     if number < 0 {
         out.put_u8(b'-');
@@ -171,5 +185,24 @@ fn write_all(
     on_error: &dyn Fn(&str),
 ) {
     write_number(out, mark, count as i64);
-    all.iter().for_each(|value| write_observed(out, value, version, now_ms, on_error));
+    for value in all {
+        match value {
+            Value::Text(text) => write_bulk(out, text),
+            other => write_observed(out, other, version, now_ms, on_error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_of_every_length_are_written_in_decimal() {
+        for number in (-11..1100).chain([i64::MIN, i64::MAX]) {
+            let mut out = BytesMut::new();
+            write_number(&mut out, b':', number);
+            assert_eq!(out, format!(":{number}\r\n"));
+        }
+    }
 }
