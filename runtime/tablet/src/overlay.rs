@@ -6,8 +6,8 @@
 //! it (R1).
 //!
 //! The overlay is also the write cache of collections. It keeps their heads decoded until the batch ends or
-//! their rows are read. A command copies a page below the root at its first edit, so that it can be rolled
-//! back, and then edits that copy in place.
+//! their rows are read. It copies a page below the root at the batch's first edit, and then edits that copy
+//! in place. For a rollback, the running command keeps the inverse of each edit of an older page.
 //!
 //! *Invariant (R1):* a row counts with the size of its encoded value, in whichever form it is kept.
 
@@ -26,8 +26,11 @@ use parking_lot::Mutex;
 
 use crate::Changes;
 use crate::budget::ROW_COST_BYTES;
-use crate::page::{Page, PageEdit};
+use crate::page::{InverseEdit, Page, PageEdit};
 pub(crate) use content::{Content, DecodedHead};
+
+/// Once a command has this many steps to undo, it copies a page instead, which needs only one more step.
+const INVERSE_EDITS_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
@@ -41,8 +44,8 @@ pub(crate) struct Overlay {
     bytes: usize,
     /// Present between `begin` and `commit` or `roll_back`.
     command: Option<RunningCommand>,
-    /// The earlier contents of the rows that the running command has replaced.
-    replaced: Vec<(usize, Content)>,
+    /// The running command's changes to the rows of earlier commands, oldest first.
+    undo: Vec<(usize, Undo)>,
     writes: u64,
 }
 
@@ -53,6 +56,15 @@ struct ChangedRow {
     content: Content,
     /// The value of `Overlay::writes` after the row's last change.
     written_at: u64,
+    /// The same, for the last change that added the row or kept its whole content for a rollback. Later
+    /// changes of that command need no undo.
+    saved_at: u64,
+}
+
+#[derive(Debug)]
+enum Undo {
+    Restore(Content),
+    Edit(InverseEdit),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -80,22 +92,21 @@ impl Overlay {
     pub(crate) fn edit_page(&mut self, row: &[u8], mut page: Page, edit: &PageEdit<'_>) {
         let hash = self.hasher.hash_one(row);
         let position = self.position(hash, row);
-        if let Some(changed) = position.map(|at| &mut self.rows[at])
-            && self.command.is_none_or(|command| changed.written_at > command.writes_before)
+        if let Some(at) = position
+            && let changed = &mut self.rows[at]
             && let Content::Page(own) = &mut changed.content
-            && !matches!(edit, PageEdit::Keep)
             && own.shares_bytes_with(&page)
+            && !matches!(edit, PageEdit::Keep)
+            && let is_saved = self.command.is_none_or(|command| changed.saved_at > command.writes_before)
+            && let inverse =
+                (!is_saved && self.undo.len() < INVERSE_EDITS_MAX).then(|| own.inverse_of(edit)).flatten()
+            && (is_saved || inverse.is_some())
         {
             drop(page);
+            self.undo.extend(inverse.map(|inverse| (at, Undo::Edit(inverse))));
             let old_bytes = own.bytes().len();
             own.apply(edit);
-            self.writes += 1;
-            changed.written_at = self.writes;
-            let commands_bytes = self.command.as_mut().map(|command| &mut command.bytes);
-            for bytes in commands_bytes.into_iter().chain([&mut self.bytes]) {
-                *bytes = *bytes + own.bytes().len() - old_bytes;
-            }
-            return;
+            return self.count_change(at, old_bytes);
         }
         page.apply(edit);
         self.write_at(row, hash, position, Content::Page(page));
@@ -114,27 +125,37 @@ impl Overlay {
         position: Option<usize>,
         content: Content,
     ) {
-        self.writes += 1;
-        let (row_bytes, new_bytes) = (ROW_COST_BYTES + row.as_ref().len(), content.size_bytes());
         let Some(at) = position else {
-            self.bytes += row_bytes + new_bytes;
-            self.command.iter_mut().for_each(|command| command.bytes += row_bytes + new_bytes);
+            self.writes += 1;
+            let bytes = ROW_COST_BYTES + row.as_ref().len() + content.size_bytes();
+            self.bytes += bytes;
+            self.command.iter_mut().for_each(|command| command.bytes += bytes);
             self.by_hash.insert_unique(hash, self.rows.len(), |at| self.rows[*at].hash);
-            return self.rows.push(ChangedRow { row: row.into(), hash, content, written_at: self.writes });
+            let (written_at, saved_at) = (self.writes, self.writes);
+            return self.rows.push(ChangedRow { row: row.into(), hash, content, written_at, saved_at });
         };
+        let old = std::mem::replace(&mut self.rows[at].content, content);
+        self.count_change(at, old.size_bytes());
+        let saved_at = &mut self.rows[at].saved_at;
+        if self.command.is_some_and(|command| *saved_at <= command.writes_before) {
+            *saved_at = self.writes;
+            self.undo.push((at, Undo::Restore(old)));
+        }
+    }
+
+    /// Updates the sizes after the content of a changed row has changed again.
+    #[inline]
+    fn count_change(&mut self, at: usize, old_bytes: usize) {
+        self.writes += 1;
         let changed = &mut self.rows[at];
-        let old = std::mem::replace(&mut changed.content, content);
-        let (old_bytes, written_at) =
-            (old.size_bytes(), std::mem::replace(&mut changed.written_at, self.writes));
+        let (new_bytes, written_at) =
+            (changed.content.size_bytes(), std::mem::replace(&mut changed.written_at, self.writes));
         self.bytes = self.bytes + new_bytes - old_bytes;
         match &mut self.command {
             Some(command) if written_at > command.writes_before => {
                 command.bytes = command.bytes + new_bytes - old_bytes;
             }
-            Some(command) => {
-                command.bytes += row_bytes + new_bytes;
-                self.replaced.push((at, old));
-            }
+            Some(command) => command.bytes += ROW_COST_BYTES + changed.row.len() + new_bytes,
             None => {}
         }
     }
@@ -210,13 +231,17 @@ impl Overlay {
 
     pub(crate) fn commit(&mut self) {
         self.command = None;
-        self.replaced.clear();
+        self.undo.clear();
     }
 
     pub(crate) fn roll_back(&mut self) {
         let Some(RunningCommand { rows_before, bytes_before, .. }) = self.command.take() else { return };
-        for (at, content) in self.replaced.drain(..) {
-            self.rows[at].content = content;
+        for (at, undo) in self.undo.drain(..).rev() {
+            match (undo, &mut self.rows[at].content) {
+                (Undo::Restore(earlier), content) => *content = earlier,
+                (Undo::Edit(inverse), Content::Page(page)) => page.undo(&inverse),
+                (Undo::Edit(_), _) => unreachable!("a later step has restored the page"),
+            }
         }
         for (at, added) in (rows_before..).zip(self.rows.drain(rows_before..)) {
             if let Ok(entry) = self.by_hash.find_entry(added.hash, |other| *other == at) {

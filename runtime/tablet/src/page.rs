@@ -23,6 +23,8 @@ const SPARE_MAX_BYTES: usize = 64;
 /// The most room that an edited page reserves for later edits. A page frees its unused room once that exceeds
 /// twice this size, because budgets count only the page's length.
 const GROWTH_BYTES: usize = 512;
+/// The largest item that an [`InverseEdit`] keeps.
+const INVERSE_MAX_BYTES: usize = 512;
 
 /// A key and its value.
 pub(crate) type Item<'a> = (&'a [u8], &'a [u8]);
@@ -62,6 +64,14 @@ pub(crate) enum PageEdit<'a> {
     SetChild(usize, Child),
     /// Leaves the page as it is.
     Keep,
+}
+
+/// Undoes an edit of one item.
+#[derive(Debug)]
+pub(crate) enum InverseEdit {
+    /// Replaces the range by the item, which is its key and value in one buffer, and the length of its key.
+    Splice(Range<usize>, Option<(Vec<u8>, usize)>),
+    SetChild(usize, Child),
 }
 
 /// A parent page's reference to one child page.
@@ -300,6 +310,34 @@ impl Page {
                 bytes[end - CHILD_BYTES..end].copy_from_slice(&child.encode());
             }
             PageEdit::Keep => {}
+        }
+    }
+
+    /// Returns what undoes the edit, or `None` if keeping the whole page is about as cheap.
+    #[inline]
+    pub(crate) fn inverse_of(&self, edit: &PageEdit<'_>) -> Option<InverseEdit> {
+        match edit {
+            PageEdit::Splice(range, new) => {
+                let (from, to) = (self.start(range.start), self.start(range.end));
+                (range.len() <= 1 && to - from <= INVERSE_MAX_BYTES).then(|| {
+                    let item = || {
+                        (self.bytes()[self.data_at()..][from..to].to_vec(), self.keys()(range.start).len())
+                    };
+                    InverseEdit::Splice(range.start..range.start + new.len(), (range.len() == 1).then(item))
+                })
+            }
+            PageEdit::SetChild(index, _) => Some(InverseEdit::SetChild(*index, self.child(*index))),
+            PageEdit::Keep => None,
+        }
+    }
+
+    pub(crate) fn undo(&mut self, inverse: &InverseEdit) {
+        match inverse {
+            InverseEdit::Splice(range, item) => {
+                let item = item.as_ref().map(|(bytes, key_bytes)| bytes.split_at(*key_bytes));
+                self.apply(&PageEdit::Splice(range.clone(), item.as_slice()));
+            }
+            InverseEdit::SetChild(index, child) => self.apply(&PageEdit::SetChild(*index, *child)),
         }
     }
 

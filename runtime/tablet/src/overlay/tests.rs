@@ -4,6 +4,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::page::Child;
 
 type Writes = Vec<(Vec<u8>, Option<Bytes>)>;
 
@@ -62,17 +63,18 @@ proptest! {
 
     #[test]
     fn an_edited_page_counts_and_rolls_back_like_its_bytes(
-        commands in proptest::collection::vec((proptest::collection::vec((0..3_u8, 0..9_usize), 0..9), 0..3), 0..9),
+        commands in proptest::collection::vec((proptest::collection::vec((0..3_u8, 0..9_usize, 0..3_usize), 0..9), 0..3), 0..9),
     ) {
         let (mut edited, mut written) = (Overlay::default(), Overlay::default());
         for (edits, ending) in commands {
             // With ending 0, the edits belong to no command.
             [&mut edited, &mut written].into_iter().filter(|_| ending > 0).for_each(Overlay::begin);
-            for (row, length) in edits {
+            for (row, length, replaced) in edits {
                 let (page, item) = (page_in(&edited, &[row]), [(&[row][..], &[7; 9][..length])]);
-                let range = 0..page.length().min(length % 2);
-                written.insert(vec![row], Some(page.splice(range.clone(), &item).into_bytes()));
-                edited.edit_page(&[row], page, &PageEdit::Splice(range, &item));
+                let start = page.length().min(length % 2);
+                let (range, new) = (start..page.length().min(start + replaced), &item[..length.min(1)]);
+                written.insert(vec![row], Some(page.splice(range.clone(), new).into_bytes()));
+                edited.edit_page(&[row], page, &PageEdit::Splice(range, new));
                 let [ours, theirs] = [&edited, &written].map(|it| (it.pending_bytes(), it.committed_bytes(), it.writes()));
                 prop_assert_eq!(ours, theirs);
             }
@@ -84,17 +86,34 @@ proptest! {
 }
 
 #[test]
-fn a_command_copies_a_page_only_at_its_first_edit() {
+fn a_command_copies_the_page_of_an_earlier_one_only_after_many_edits() {
     let mut overlay = Overlay::default();
     overlay.edit_page(b"row", Page::new(0, &[(b"key", b"0")]), &PageEdit::Keep);
     let address = |overlay: &Overlay| page_in(overlay, b"row").bytes().as_ptr();
     let before = address(&overlay);
     overlay.begin();
-    let [first, second] = [b"1", b"2"].map(|value| {
+    let mut edit = |value: &[u8]| {
         overlay.edit_page(b"row", page_in(&overlay, b"row"), &PageEdit::Splice(0..1, &[(b"key", value)]));
         address(&overlay)
-    });
+    };
+    assert!((0..INVERSE_EDITS_MAX).all(|_| edit(b"1") == before));
+    let [first, second] = [b"2", b"3"].map(|value| edit(value));
     assert!(first != before && second == first);
+    assert_eq!(overlay.undo.len(), INVERSE_EDITS_MAX + 1);
     overlay.roll_back();
     assert_eq!(page_in(&overlay, b"row").item(0).1, b"0");
+}
+
+#[test]
+fn a_rollback_undoes_edits_of_children_and_a_later_removal() {
+    let child = |entries| Child { number: 7, entries, bytes: 100 };
+    let (mut overlay, page) = (Overlay::default(), Page::new(1, &[(b"", &child(1).encode())]));
+    overlay.edit_page(b"row", page.splice(0..0, &[]), &PageEdit::Keep);
+    overlay.begin();
+    for entries in [2, 3] {
+        overlay.edit_page(b"row", page_in(&overlay, b"row"), &PageEdit::SetChild(0, child(entries)));
+    }
+    overlay.insert(b"row".to_vec(), None);
+    overlay.roll_back();
+    assert_eq!(page_in(&overlay, b"row"), page);
 }
