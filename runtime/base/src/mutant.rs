@@ -128,6 +128,8 @@ mutants! {
     RetryWithoutSession,
     /// The leader puts the last two writes of a run into the log in the wrong order.
     RunReordered,
+    /// A log entry keeps the decoded head of a collection although a later write has changed it.
+    WriteCacheKeepsOldHead,
     /// The reads that follow a write start before that write is applied.
     ReadsOvertakeTheirWrite,
     /// Only the first write of a retried run is looked up in its session, so the others are repeated.

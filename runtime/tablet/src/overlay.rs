@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, Bound};
 use std::hash::BuildHasher;
 
 use bytes::Bytes;
+use dkc_base::mutant::Mutant;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use parking_lot::Mutex;
@@ -134,6 +135,9 @@ impl Overlay {
             let (written_at, saved_at) = (self.writes, self.writes);
             return self.rows.push(ChangedRow { row: row.into(), hash, content, written_at, saved_at });
         };
+        if Mutant::WriteCacheKeepsOldHead.is_active() && matches!(self.rows[at].content, Content::Head(_)) {
+            return;
+        }
         let old = std::mem::replace(&mut self.rows[at].content, content);
         self.count_change(at, old.size_bytes());
         let saved_at = &mut self.rows[at].saved_at;
