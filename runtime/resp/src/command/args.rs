@@ -47,11 +47,9 @@ impl Args<'_> {
 
     /// Consumes all remaining words as pairs. An odd number of words is an error.
     pub(crate) fn pairs(&mut self) -> Result<Vec<(Bytes, Bytes)>, ErrorMessage> {
-        let rest = self.rest();
-        if !rest.len().is_multiple_of(2) {
-            return Err(arity_error(self.name));
-        }
-        Ok(rest.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+        let (pairs, []) = self.all[self.at..].as_chunks() else { return Err(arity_error(self.name)) };
+        self.at = self.all.len();
+        Ok(pairs.iter().map(|[name, value]| (name.clone(), value.clone())).collect())
     }
 
     /// Consumes the next word if it equals `word`, ignoring case.
