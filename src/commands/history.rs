@@ -46,9 +46,11 @@ pub(crate) async fn run(session: &mut Session, _args: Args) -> Result<(), Comman
     let audit = session.store.audit().map(|log| log.entries).unwrap_or_default();
     let mut listing = Listing::new(&["generation", "hosts", "clusters", "slaves", "time", "command"]);
     for (inventory, is_current) in inventories {
-        let maker = audit.iter().rev().find(|entry| {
-            entry.generation_after == inventory.generation && entry.generation_before < inventory.generation
+        // A command may save several generations, and a long one may overlap the commands of other shells.
+        let covering = audit.iter().rev().filter(|entry| {
+            entry.generation_before < inventory.generation && inventory.generation <= entry.generation_after
         });
+        let maker = covering.min_by_key(|entry| entry.generation_after);
         let row = Row {
             generation: inventory.generation,
             hosts: inventory.hosts.len(),

@@ -470,6 +470,9 @@ fn a_standby_gets_a_backup_node_only_without_a_continuous_backup() {
     };
     loopback.dkc(&enable("c1")).exits(1).says("nothing changed").says("--yes --no-continuous");
     loopback.dkc(&format!("{} --no-continuous", enable("c1"))).ok().says("are enabled");
+    let history = loopback.ok("history -o json");
+    let made = history.matches(r#""made_by": "launch"#).count();
+    assert!(made > 1, "each generation of a launch names it: {history}");
 
     // A backup node has no applications, so it needs no certificate for the partner.
     loopback.ok(&enable("c0"));
