@@ -469,6 +469,7 @@ fn a_standby_gets_a_backup_node_only_without_a_continuous_backup() {
         format!("backup enable {cluster} --to {} --test-every off --yes", place.display())
     };
     loopback.dkc(&enable("c1")).exits(1).says("nothing changed").says("--yes --no-continuous");
+    loopback.dkc(&format!("{} --continuous", enable("c1"))).exits(1).says("replace --continuous");
     loopback.dkc(&format!("{} --no-continuous", enable("c1"))).ok().says("are enabled");
     let history = loopback.ok("history -o json");
     let made = history.matches(r#""made_by": "launch"#).count();

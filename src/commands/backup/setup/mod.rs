@@ -319,7 +319,8 @@ pub(crate) async fn enable(session: &mut Session, args: EnableArgs) -> Result<()
     if !args.unencrypted {
         protect_new_place(session, &hosts.inventory, (&cluster, &host), &mut settings)?;
     }
-    set_up(session, &cluster, settings, (host, hosts), options, true).await
+    let wishes = Wishes { is_awaited: true, names_continuous: args.continuous };
+    set_up(session, &cluster, settings, (host, hosts), options, wishes).await
 }
 
 /// Fills in the recipients if the node gets a new place and has none.
@@ -338,6 +339,15 @@ fn protect_new_place(
     Ok(())
 }
 
+/// How the caller of [`set_up`] has asked for the node.
+#[derive(Clone, Copy)]
+struct Wishes {
+    /// Whether the command waits for the first backup.
+    is_awaited: bool,
+    /// Whether the line has `--continuous`, which the advice of a refusal must then replace.
+    names_continuous: bool,
+}
+
 /// Plans and deploys a backup node on `host`. `hosts` is the edit that registers that host.
 async fn set_up(
     session: &mut Session,
@@ -345,7 +355,7 @@ async fn set_up(
     settings: Settings,
     (host, hosts): (HostAddress, EditOutcome),
     options: SecretOptions,
-    is_awaited: bool,
+    Wishes { is_awaited, names_continuous }: Wishes,
 ) -> Result<(), CommandError> {
     let (inventory, cluster) = (hosts.before.clone(), cluster.clone());
     let node = edit::set_backup_node(&hosts.inventory, &cluster, &host, settings, &mut Uuid::new_v4)?;
@@ -369,7 +379,7 @@ async fn set_up(
     if pairing.is_some_and(|it| it.role == ClusterRole::Standby) && recorded(&edited)?.settings.is_continuous
     {
         let message = format!("{cluster} is a standby, and only its primary can have a continuous backup");
-        let advice = if session.line.split_whitespace().any(|word| word == "--continuous") {
+        let advice = if names_continuous {
             "for regular backups and alerts, replace --continuous with --no-continuous".into()
         } else {
             remedy::add(&["--no-continuous"], "for regular backups and alerts, add --no-continuous")

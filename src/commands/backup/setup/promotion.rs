@@ -76,5 +76,6 @@ async fn set_up_like(
     let options = SecretOptions { inherited, ..SecretOptions::default() };
     let hosts = EditOutcome::nothing(&session.inventory()?);
     // A failover must not wait for a backup. Otherwise the old node stays until the new one works.
-    Box::pin(set_up(session, new, settings, (host, hosts), options, !is_old_lost)).await
+    let wishes = super::Wishes { is_awaited: !is_old_lost, names_continuous: false };
+    Box::pin(set_up(session, new, settings, (host, hosts), options, wishes)).await
 }
