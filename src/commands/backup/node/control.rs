@@ -12,7 +12,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns the results for the settings and secrets that the node has now. Returns `None` if the slave is no
 /// backup node, or if its program is too old to be one.
 pub(crate) async fn report(client: &mut ControlClient) -> Result<Option<Report>, HostError> {
-    ask(client, &ControlRequest::BackupReport).await
+    Ok(match client.ask(&ControlRequest::BackupReport, ANSWER_TIMEOUT).await? {
+        ControlReply::BackupReport(report) => report.map(|report| *report),
+        _ => None,
+    })
 }
 
 /// Describes the stored backups that the node has lost, if it has and answers.
@@ -20,15 +23,11 @@ pub(crate) async fn loss(client: &mut ControlClient) -> Option<String> {
     client.ask(&ControlRequest::Figures, ANSWER_TIMEOUT).await.ok()?.into_figures()?.backup_findings?.loss
 }
 
-/// Makes the node forget its errors and losses, back up and greet the webhook at once. Returns whether it has
-/// accepted.
-pub(crate) async fn start_over(client: &mut ControlClient) -> Result<bool, HostError> {
-    Ok(ask(client, &ControlRequest::BackupStartOver).await?.is_some())
-}
-
-async fn ask(client: &mut ControlClient, call: &ControlRequest) -> Result<Option<Report>, HostError> {
-    Ok(match client.ask(call, ANSWER_TIMEOUT).await? {
-        ControlReply::BackupReport(report) => report.map(|report| *report),
+/// Makes the node forget its errors and losses, back up and greet the webhook at once. Returns its reason if
+/// it refuses.
+pub(crate) async fn start_over(client: &mut ControlClient) -> Result<Option<String>, HostError> {
+    Ok(match client.ask(&ControlRequest::BackupStartOver, ANSWER_TIMEOUT).await? {
+        ControlReply::Error { message, .. } => Some(message),
         _ => None,
     })
 }

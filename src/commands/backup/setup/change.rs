@@ -255,7 +255,9 @@ impl NodeChange {
         if self.former.as_ref().is_some_and(|former| former.must_start_over(record)) {
             let mut client =
                 proof::connect(session, &inventory, &node).await.map_err(operation::host_error)?;
-            backup_node::start_over(&mut client).await.map_err(operation::host_error)?;
+            if let Some(reason) = backup_node::start_over(&mut client).await.map_err(operation::host_error)? {
+                session.ui.warn(&format!("{} keeps its earlier errors and results: {reason}", node.spoken()));
+            }
         }
         if !self.is_awaited {
             session.ui.say(&format!(
