@@ -93,9 +93,12 @@ pub fn decode_reply(bytes: &Bytes) -> Result<Reply, BadBytes> {
 fn encode_read(read: &Read, out: &mut BytesMut) {
     match read {
         Read::Get { key } => encode_get(&key.namespace, &key.bytes, out),
-        Read::Scan { namespace, after, limit } => {
-            out.put_u8(tag::SCAN);
+        Read::Scan { namespace, prefix, after, limit } => {
+            out.put_u8(if prefix.is_empty() { tag::SCAN } else { tag::PREFIX_SCAN });
             put_namespace(namespace, out);
+            if !prefix.is_empty() {
+                put_bytes(prefix, out);
+            }
             put_bytes(after, out);
             out.put_u32(*limit);
         }
@@ -371,9 +374,16 @@ impl Reader<'_> {
             tag::GET => Command::Read(Read::Get { key: self.key()? }),
             tag::SCAN => Command::Read(stored_forms::read_of_scan(Read::Scan {
                 namespace: self.namespace()?,
+                prefix: Bytes::new(),
                 after: self.bytes()?,
                 limit: self.u32()?,
             })),
+            tag::PREFIX_SCAN => Command::Read(Read::Scan {
+                namespace: self.namespace()?,
+                prefix: Some(self.bytes()?).filter(|it| !it.is_empty()).ok_or(self.bad("empty prefix"))?,
+                after: self.bytes()?,
+                limit: self.u32()?,
+            }),
             tag::COUNT => Command::Read(Read::Count { namespace: self.namespace()? }),
             tag::EXPIRING => Command::Read(Read::Expiring { namespace: self.namespace()? }),
             tag::STANDBY_STATE => Command::Read(Read::Standby),
@@ -542,10 +552,20 @@ mod tests {
         check_command(
             Command::Read(Read::Scan {
                 namespace: namespace.clone(),
+                prefix: Bytes::new(),
                 after: Bytes::from_static(b"a"),
                 limit: 9,
             }),
             "02 07 64656661756c74 00000001 61 00000009",
+        );
+        check_command(
+            Command::Read(Read::Scan {
+                namespace: namespace.clone(),
+                prefix: "p".into(),
+                after: "a".into(),
+                limit: 9,
+            }),
+            "09 07 64656661756c74 00000001 70 00000001 61 00000009",
         );
         check_command(Command::Read(Read::Count { namespace: namespace.clone() }), "03 07 64656661756c74");
         check_command(Command::Read(Read::Expiring { namespace: namespace.clone() }), "07 07 64656661756c74");

@@ -177,6 +177,8 @@ pub enum Read {
     Scan {
         /// The namespace to list.
         namespace: Namespace,
+        /// Keys that begin with other bytes may be left out. A server of 0.5.0 refuses a prefix.
+        prefix: Bytes,
         /// The `next` cursor of the previous [`Reply::Keys`], or empty for the first page.
         after: Bytes,
         /// The maximum number of keys in the page.

@@ -8,6 +8,7 @@ pub(crate) const CHANNELS: u8 = 5;
 pub(crate) const EVICTED: u8 = 6;
 pub(crate) const EXPIRING: u8 = 7;
 pub(crate) const STANDBY_STATE: u8 = 8;
+pub(crate) const PREFIX_SCAN: u8 = 9;
 pub(crate) const STORE: u8 = 16;
 pub(crate) const DELETE: u8 = 17;
 pub(crate) const INCREMENT: u8 = 18;

@@ -69,6 +69,7 @@ mod rename;
 mod retry;
 pub mod ring_answers;
 mod routes;
+mod scan;
 mod servers_time;
 mod session;
 mod survey;

@@ -80,7 +80,12 @@ async fn a_move_renames_both_databases_but_scans_and_steps_stay() {
         |from, to| write(TransactionStep::InNamespace { namespace: name(to), must_be_absent: true }, from);
     router.execute(transfer("{app}", "{app}-1")).await.unwrap();
     let step = router.execute(write(TransactionStep::Conclude(None), "{app}")).await;
-    let scan = Read::Scan { namespace: name("{app}"), after: Default::default(), limit: 1 };
+    let scan = Read::Scan {
+        namespace: name("{app}"),
+        prefix: Default::default(),
+        after: Default::default(),
+        limit: 1,
+    };
     for outcome in [step, router.execute_on(TabletId(0), Command::Read(scan)).await] {
         assert!(outcome.unwrap_err().moved().is_some());
     }

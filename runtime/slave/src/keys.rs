@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_cluster::ring::{RingMap, SLOTS, SlotId};
+use dkc_cluster::ring::{RingMap, SLOTS, SlotId, slot_of};
 use dkc_kv::channels::{LeaderQuery, LeaderQueryKind};
 use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::quota::Quota;
@@ -38,19 +38,27 @@ const MARK_COUNT_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl<P: Protocol> Service<P> {
     /// Returns up to `limit` keys after the scan position `after`, all from one tablet, and the position at
-    /// which to continue. That position is `None` at the end of the last tablet.
+    /// which to continue. That position is `None` after the namespace's last tablet. Keys without the prefix
+    /// may be left out.
     pub(crate) async fn keys_behind(
         &self,
         namespace: &Namespace,
+        prefix: &[u8],
         after: Bytes,
         limit: u32,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), RouteError> {
-        let tablet = self.tablet_of(slot_of_row(&after)).await?;
-        let (keys, next) = self.keys_after(namespace, tablet, after, limit).await?;
+        let only_slot = namespace.tag().map(|_| slot_of(namespace, &[]));
+        let tablet = self.tablet_of(only_slot.unwrap_or_else(|| slot_of_row(&after))).await?;
+        let (keys, next) = self.router.scan(tablet, (namespace, prefix), after.clone(), limit).await?;
         if next.is_some() {
             return Ok((keys, next));
         }
         let slot = self.last_slot_of(tablet)? + 1;
+        if let Some(only_slot) = only_slot {
+            // A tablet that has just given the namespace to its child answers with an empty page.
+            let has_moved = keys.is_empty() && u32::from(only_slot.0) >= slot;
+            return Ok((keys, has_moved.then_some(after)));
+        }
         Ok((keys, (slot < SLOTS).then(|| Cursor { slot, hash: 0 }.row())))
     }
 
@@ -135,21 +143,6 @@ impl<P: Protocol> Service<P> {
     fn ring(&self) -> Result<Arc<RingMap>, RouteError> {
         let ring = self.router.ring().borrow().clone();
         ring.ok_or_else(|| RouteError::Refused("no ring map yet".into()))
-    }
-
-    /// Returns a tablet's keys after a scan position, and the next position if the tablet has more.
-    async fn keys_after(
-        &self,
-        namespace: &Namespace,
-        tablet: TabletId,
-        after: Bytes,
-        limit: u32,
-    ) -> Result<(Vec<Bytes>, Option<Bytes>), RouteError> {
-        let read = Read::Scan { namespace: namespace.clone(), after, limit };
-        match self.router.execute_on(tablet, Command::Read(read)).await? {
-            Reply::Keys { keys, next } => Ok((keys, next)),
-            other => Err(RouteError::Refused(format!("the tablet answered a scan with {other:?}"))),
-        }
     }
 
     /// Removes the keys that listings must omit, because they are internal to a migration from an upstream.

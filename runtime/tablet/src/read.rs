@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::pack;
 use dkc_kv::operation::{Act, NamespaceAct};
@@ -9,17 +10,23 @@ use dkc_kv::{KEY_MAX_BYTES, Key, Operations, Read, Reply, Value};
 
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
-use crate::head::due_ms;
+use crate::head::{due_ms, slot_of_row};
 use crate::overlay::Overlay;
 use crate::rows::{
-    KIND_DATA, borrow_string, data_row, decode_record, is_head, peek_record, prefix_end, split_data_row,
-    try_scan_range,
+    DATA_HEADER_BYTES, KIND_DATA, borrow_string, data_row, decode_record, is_head, peek_record, prefix_end,
+    put_data_row, split_data_row, try_scan_range,
 };
 use crate::view::View;
 use crate::{Rows, Tablet};
 
 /// The maximum number of rows that one scan visits, so that a sparse namespace does not block its tablet.
 const SCAN_VISITED_MAX: usize = 10_000;
+/// After this many unwanted rows of one slot, a scan seeks the next place that may have a wanted one.
+const SCAN_SKIPPED_MAX: usize = 16;
+/// The number of visited rows that take as long as one seek.
+const ROWS_PER_SEEK: usize = 16;
+/// A scan ignores the rest of a longer prefix, so that its bounds are valid keys of the store.
+const PREFIX_MAX_BYTES: usize = 256;
 /// The maximum number of keys in one answer, regardless of the requested limit.
 const SCAN_KEYS_MAX: usize = 10_000;
 /// An answer ends once its keys have reached this size.
@@ -31,7 +38,9 @@ pub(crate) fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Re
         Read::Operations(operations) => crate::operations::read(tablet, rows, operations),
         Read::Channels(_) => Ok(Reply::Number { value: 0, version: tablet.position() }),
         Read::LayoutReport => Ok(tablet.layout_report().to_reply()),
-        Read::Scan { namespace, after, limit } => scan(tablet, rows, namespace, after, *limit),
+        Read::Scan { namespace, prefix, after, limit } => {
+            scan(tablet, rows, namespace, prefix, after, *limit)
+        }
         Read::Evicted { namespace } => Ok(Reply::Count {
             records: tablet.namespaces.get(namespace).map_or(0, |state| state.evicted),
             bytes: 0,
@@ -135,12 +144,13 @@ fn scan<R: Rows>(
     tablet: &Tablet,
     rows: &R,
     namespace: &Namespace,
+    prefix: &[u8],
     after: &Bytes,
     limit: u32,
 ) -> Result<Reply, R::Error> {
     let limit = (limit as usize).clamp(1, SCAN_KEYS_MAX);
     let (mut keys, mut key_bytes) = (Vec::new(), 0);
-    let next = scan_live_rows(tablet, rows, namespace, after, |key, _| {
+    let next = scan_live_rows(tablet, rows, namespace, prefix, after, |key, _| {
         key_bytes += key.len();
         keys.push(Bytes::copy_from_slice(key));
         keys.len() < limit && key_bytes < SCAN_BYTES_MAX
@@ -182,7 +192,7 @@ impl Tablet {
         after: &[u8],
         visit: &mut dyn FnMut(&[u8], u64, bool),
     ) -> Result<Option<Bytes>, RowError> {
-        scan_live_rows(self, &self.own(rows), namespace, after, |key, value| {
+        scan_live_rows(self, &self.own(rows), namespace, &[], after, |key, value| {
             // The scan has read this header already.
             if let Ok((_, expires_at_ms, value_bytes)) = peek_record(value) {
                 visit(key, (key.len() + value_bytes) as u64, expires_at_ms.is_some());
@@ -198,44 +208,64 @@ impl Tablet {
         after: &[u8],
         visit: VisitKey<'_>,
     ) -> Result<Option<Bytes>, RowError> {
-        scan_live_rows(self, &self.own(rows), namespace, after, |key, value| visit(key, borrow_string(value)))
+        scan_live_rows(self, &self.own(rows), namespace, &[], after, |key, value| {
+            visit(key, borrow_string(value))
+        })
     }
 }
 
-/// Passes each live key and the value of its data row to `visit`, which returns whether it wants more.
+/// Passes each live key with the prefix, and the value of its data row, to `visit`, which returns whether it
+/// wants more. Rows sort by slot, namespace and key, so each slot has one range of such keys.
 fn scan_live_rows<R: Rows>(
     tablet: &Tablet,
     rows: &R,
     namespace: &Namespace,
+    prefix: &[u8],
     after: &[u8],
     mut visit: impl FnMut(&[u8], &[u8]) -> bool,
 ) -> Result<Option<Bytes>, R::Error> {
     let Some(state) = tablet.namespaces.get(namespace) else { return Ok(None) };
-    let mut from = [&[KIND_DATA][..], after].concat();
-    if !after.is_empty() {
-        from.push(0); // the smallest row after the cursor
-    }
-    // All keys of a one-slot namespace are adjacent.
-    let prefix = match namespace.tag() {
-        Some(_) => data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() }),
-        None => vec![KIND_DATA],
+    let start_in = |slot: SlotId| {
+        let mut row = Vec::new();
+        put_data_row(slot, namespace, &prefix[..prefix.len().min(PREFIX_MAX_BYTES)], &mut row);
+        row
     };
-    let (mut wants_more, mut visited) = (true, 0);
+    let wanted = start_in(SlotId(0)).split_off(DATA_HEADER_BYTES);
+    let all = namespace.tag().map_or_else(|| vec![KIND_DATA], |_| start_in(slot_of(namespace, &[])));
+    let end = prefix_end(&all);
+    let mut first = [&[KIND_DATA][..], after].concat();
+    if !after.is_empty() {
+        first.push(0); // the smallest row after the cursor
+    }
+    let (mut from, mut wants_more, mut visited) = (Some(first.max(all)), true, 0);
     let (mut last, mut is_more) = (Vec::new(), false);
-    try_scan_range(rows, (&from).max(&prefix), &prefix_end(&prefix), |row, value| {
-        if !wants_more || visited == SCAN_VISITED_MAX {
-            is_more = true;
-            return Ok(false);
-        }
-        visited += 1;
-        last.clear();
-        last.extend_from_slice(&row[1..]);
-        let (name, key) = split_data_row(row)?;
-        let (version, expires_at_ms, _) = peek_record(value)?;
-        if name == namespace.as_str() && tablet.is_live_in(namespace, state, version, expires_at_ms) {
-            wants_more = visit(key, value);
-        }
-        Ok(true)
-    })?;
+    while let Some(start) = from.take().filter(|start| *start < end) {
+        let mut skipped = (SlotId(0), 0);
+        try_scan_range(rows, &start, &end, |row, value| {
+            if !wants_more || visited >= SCAN_VISITED_MAX {
+                is_more = true;
+                return Ok(false);
+            }
+            visited += 1;
+            last.clear();
+            last.extend_from_slice(&row[1..]);
+            let (_, key) = split_data_row(row)?;
+            let in_slot = &row[DATA_HEADER_BYTES..];
+            if in_slot.starts_with(&wanted) {
+                let (version, expires_at_ms, _) = peek_record(value)?;
+                wants_more =
+                    !tablet.is_live_in(namespace, state, version, expires_at_ms) || visit(key, value);
+                return Ok(true);
+            }
+            let slot = slot_of_row(row);
+            skipped = (slot, if skipped.0 == slot { skipped.1 + 1 } else { 1 });
+            if skipped.1 >= SCAN_SKIPPED_MAX {
+                let next = if *in_slot < *wanted { Some(slot.0) } else { slot.0.checked_add(1) };
+                from = next.map(SlotId).map(start_in);
+                visited += ROWS_PER_SEEK;
+            }
+            Ok(skipped.1 < SCAN_SKIPPED_MAX)
+        })?;
+    }
     Ok(is_more.then(|| Bytes::from(last)))
 }

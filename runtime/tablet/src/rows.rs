@@ -88,7 +88,7 @@ pub(crate) const HEAD_BYTES_AT: usize = 29 + 1 + 8 + 8;
 const AUXILIARY_BYTES_OFFSET: usize = RECORD_HEADER_BYTES + HEAD_BYTES;
 pub(super) const RECORD_HEADER_BYTES: usize = 1 + 4 + 8 + 8 + 8;
 /// The size of the kind and slot, which precede the namespace in a data row's key.
-const DATA_HEADER_BYTES: usize = 1 + 2;
+pub(crate) const DATA_HEADER_BYTES: usize = 1 + 2;
 const EXPIRY_HEADER_BYTES: usize = 1 + 8;
 const NAMESPACE_MIN_BYTES: usize = 1 + 4 * 8;
 

@@ -293,7 +293,8 @@ fn a_slave_reaches_only_the_namespaces_of_its_certificate() {
             let key = |namespace| dkc_kv::Key { namespace, bytes: Bytes::from_static(b"k") };
             check(read(namespace, |namespace| Read::Get { key: key(namespace) }), is_refused).await;
             check(read(namespace, |namespace| Read::Count { namespace }), is_refused).await;
-            let scan = |namespace| Read::Scan { namespace, after: Bytes::new(), limit: 9 };
+            let scan =
+                |namespace| Read::Scan { namespace, prefix: Bytes::new(), after: Bytes::new(), limit: 9 };
             check(read(namespace, scan), is_refused).await;
             let namespace: dkc_base::ids::Namespace = namespace.parse().expect("a namespace");
             let delete = Write::Delete { key: key(namespace.clone()), version: None };

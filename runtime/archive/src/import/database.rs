@@ -135,6 +135,7 @@ impl Database {
     pub(crate) fn keys(&self, after: Bytes) -> Result<(Vec<Bytes>, Option<Bytes>), String> {
         match self.reply(&Read::Scan {
             namespace: self.namespace.clone(),
+            prefix: Bytes::new(),
             after,
             limit: PIECE_ELEMENTS as u32,
         })? {

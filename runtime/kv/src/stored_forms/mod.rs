@@ -85,7 +85,12 @@ pub(crate) fn write_of_standby(stored: Box<StandbyWrite>) -> Result<Write, BadBy
 }
 
 pub(crate) fn scan_of_report() -> Read {
-    Read::Scan { namespace: records().clone(), after: Bytes::from_static(REPORT_CURSOR), limit: 0 }
+    Read::Scan {
+        namespace: records().clone(),
+        prefix: Bytes::new(),
+        after: Bytes::from_static(REPORT_CURSOR),
+        limit: 0,
+    }
 }
 
 pub(crate) fn read_of_scan(stored: Read) -> Read {

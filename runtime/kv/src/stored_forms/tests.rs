@@ -49,7 +49,12 @@ fn the_reads_about_layouts_have_the_forms_of_older_reads() {
     assert!(bytes_of(&Command::Read(Read::LayoutReport)).ends_with(b"settings\0\0\0\x07\xffreport\0\0\0\0"));
     let query = Read::Channels(Box::new(twin_query(&twins().spread)));
     assert!(bytes_of(&Command::Read(query)).ends_with(b"\x04twin\x05"));
-    let scan = Read::Scan { namespace: crate::layout::records().clone(), after: Bytes::new(), limit: 0 };
+    let scan = Read::Scan {
+        namespace: crate::layout::records().clone(),
+        prefix: Bytes::new(),
+        after: Bytes::new(),
+        limit: 0,
+    };
     bytes_of(&Command::Read(scan));
 }
 

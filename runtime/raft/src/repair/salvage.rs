@@ -251,7 +251,12 @@ mod tests {
     }
 
     fn keys(found: &RecoveredTablet) -> Vec<Bytes> {
-        let scan = Read::Scan { namespace: Default::default(), after: Bytes::new(), limit: 100 };
+        let scan = Read::Scan {
+            namespace: Default::default(),
+            prefix: Bytes::new(),
+            after: Bytes::new(),
+            limit: 100,
+        };
         match found.cut.open().unwrap().read(&scan).unwrap() {
             Reply::Keys { keys, .. } => keys,
             other => panic!("{other:?}"),

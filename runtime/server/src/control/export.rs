@@ -143,7 +143,7 @@ impl ServerControl {
         }
         let tablets = self.router.tablets().await?;
         for _ in 0..SCANS_MAX {
-            let Some(scanned) = self.scan(&tablets, at, namespace, PAGE_KEYS_MAX).await? else {
+            let Some(scanned) = self.scan(&tablets, at, (namespace, &[]), PAGE_KEYS_MAX).await? else {
                 return Ok((Vec::new(), None));
             };
             let wanted = scanned.keys.into_iter().filter(|key| key.starts_with(prefix)).collect();

@@ -137,7 +137,9 @@ impl ServerControl {
         let tablets = self.router.tablets().await?;
         let mut found = Vec::new();
         for _ in 0..SCANS_MAX {
-            let Some(scanned) = self.scan(&tablets, at, &namespace, limit - found.len() as u32).await? else {
+            let Some(scanned) =
+                self.scan(&tablets, at, (&namespace, prefix), limit - found.len() as u32).await?
+            else {
                 return Ok(Reply::Keys { keys: found, next: None });
             };
             found.extend(scanned.keys.into_iter().filter(|key| key.starts_with(prefix)));
@@ -155,17 +157,14 @@ impl ServerControl {
         &self,
         tablets: &[TabletId],
         at: Cursor,
-        namespace: &Namespace,
+        namespace_and_prefix: (&Namespace, &[u8]),
         limit: u32,
     ) -> Result<Option<ScannedKeys>, DataRequestError> {
         let Some(tablet) = tablets.iter().copied().find(|tablet| *tablet >= at.tablet) else {
             return Ok(None);
         };
         let after = if tablet == at.tablet { at.after.into() } else { Bytes::new() };
-        let read = Read::Scan { namespace: namespace.clone(), after, limit };
-        let Reply::Keys { keys, next } = self.router.execute_on(tablet, Command::Read(read)).await? else {
-            return Err(DataRequestError::Bad("unexpected reply to a scan".into()));
-        };
+        let (keys, next) = self.router.scan(tablet, namespace_and_prefix, after, limit).await?;
         let next = match next {
             Some(after) => Cursor { tablet, after: after.to_vec() },
             None => Cursor { tablet: TabletId(tablet.0 + 1), after: Vec::new() },

@@ -186,7 +186,8 @@ async fn read_page(
     }
     for _ in 0..SCANS_MAX {
         let after = std::mem::take(&mut at.after).into();
-        let scan = Read::Scan { namespace: namespace.clone(), after, limit: PAGE_KEYS_MAX };
+        let scan =
+            Read::Scan { namespace: namespace.clone(), prefix: Bytes::new(), after, limit: PAGE_KEYS_MAX };
         let Reply::Keys { keys: found, next } = keys.read(scan).await? else {
             return Err(DataRequestError::Bad("unexpected reply to a scan".into()));
         };

@@ -111,7 +111,8 @@ async fn list(router: Router) -> Result<Vec<u64>, RouteError> {
 async fn list_tablet(router: &Router, tablet: TabletId) -> Result<Vec<u64>, RouteError> {
     let (mut found, mut after) = (Vec::new(), Some(Default::default()));
     while let Some(from) = after {
-        let scan = Read::Scan { namespace: namespace(), after: from, limit: PAGE_KEYS };
+        let scan =
+            Read::Scan { namespace: namespace(), prefix: Default::default(), after: from, limit: PAGE_KEYS };
         let Reply::Keys { keys, next } = router.execute_on(tablet, Command::Read(scan)).await? else {
             panic!("a scan was not answered with keys");
         };

@@ -66,7 +66,7 @@ async fn write_page(
     if walk.namespace.replace(namespace.clone()).is_some_and(|before| before != namespace) {
         walk.after.clear();
     }
-    let (mut keys, next) = service.keys_behind(&namespace, walk.after.clone(), PAGE_KEYS).await?;
+    let (mut keys, next) = service.keys_behind(&namespace, &[], walk.after.clone(), PAGE_KEYS).await?;
     // Skip keys that are too long for memcached, and the internal keys of a migration.
     keys.retain(|key| key.len() <= KEY_MAX_BYTES);
     let keys = service.without_hidden(&namespace, keys).await?;

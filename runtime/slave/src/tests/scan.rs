@@ -1,4 +1,4 @@
-//! Tests `KEYS`, `SCAN` and the scans of collections in a one-slot namespace.
+//! Tests `KEYS`, `SCAN` and the scans of collections.
 
 use std::collections::BTreeSet;
 
@@ -115,6 +115,96 @@ async fn a_pattern_with_a_fixed_prefix_reads_only_the_keys_near_that_prefix() {
         assert_eq!(found, want, "{pattern}");
         assert!(steps <= 4, "{pattern}: {steps} steps");
     }
+}
+
+#[tokio::test]
+async fn a_spread_namespace_is_scanned_for_a_prefix_in_few_steps_also_on_older_servers() {
+    for (refuses_prefix, steps_max) in [(false, 4), (true, 250)] {
+        let store = Store::at_time_of_day();
+        let script = move |_: NodeId, request: &Request, tablet: TabletId| match &request.command {
+            Command::Read(dkc_kv::Read::Scan { prefix, .. }) if refuses_prefix && !prefix.is_empty() => {
+                Act::Answer(Answer::Refused("no such command".into()))
+            }
+            _ => store.carry_out(request, tablet),
+        };
+        let slave = TestSlave::start(Cluster::start(1, 4, script).await, 10_000).await;
+        let client = &mut Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+        let wanted = BTreeSet::from_iter((0..30).map(|number| format!("job:{number}")));
+        for name in (0..2000).map(|number| format!("other:{number}")).chain(wanted.clone()) {
+            ask(client, &["SET", &name, "v"]).await;
+        }
+        let (mut cursor, mut found, mut steps) = ("0".to_owned(), BTreeSet::new(), 0);
+        while steps == 0 || cursor != "0" {
+            let (next, keys) = step(client, &["SCAN", &cursor, "MATCH", "job:*"]).await;
+            found.extend(keys);
+            (cursor, steps) = (next, steps + 1);
+        }
+        assert_eq!(found, wanted);
+        assert!(steps <= steps_max, "{steps} steps");
+        let RespReply::All(_, listed) = ask(client, &["KEYS", "job:*"]).await else { panic!("KEYS") };
+        assert_eq!(BTreeSet::from_iter(listed.iter().map(text)), wanted);
+    }
+}
+
+#[tokio::test]
+async fn two_slaves_in_turn_get_past_many_empty_pages_of_one_slot() {
+    const EMPTY_PAGES: u8 = 20;
+    let (mut slaves, mut all) = (Vec::new(), Vec::new());
+    for _ in 0..2 {
+        let store = Store::at_time_of_day();
+        let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+            let Command::Read(dkc_kv::Read::Scan { after, .. }) = &request.command else {
+                return store.carry_out(request, tablet);
+            };
+            let page = after.get(2).map_or(0, |page| page + 1);
+            let next = (page < EMPTY_PAGES).then(|| vec![0, 7, page].into());
+            Act::Answer(Answer::Reply(dkc_kv::Reply::Keys { keys: Vec::new(), next }))
+        };
+        slaves.push(TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await);
+        all.push(Answers::new(TcpStream::connect(&slaves[slaves.len() - 1].redis).await.unwrap()));
+    }
+    let (mut cursor, mut steps) = ("0".to_owned(), 0);
+    while steps == 0 || cursor != "0" {
+        assert!(steps < 10, "it does not end");
+        (cursor, _) = step(&mut all[steps % 2], &["SCAN", &cursor, "MATCH", "job:*"]).await;
+        steps += 1;
+    }
+}
+
+#[tokio::test]
+async fn a_listing_follows_its_namespace_into_the_child_of_a_split() {
+    use dkc_base::ids::{Namespace, RingVersion};
+    use dkc_cluster::ring::{RingMap, SlotId, TabletPlace, slot_of};
+    let namespace: Namespace = "{app}".parse().unwrap();
+    let (slot, ring) =
+        (slot_of(&namespace, &[]), Arc::new(std::sync::OnceLock::<watch::Sender<RingMap>>::new()));
+    let split = move |ring: &mut RingMap| {
+        ring.version = RingVersion(2);
+        ring.tablets[0].epoch = 2;
+        ring.tablets.push(TabletPlace { tablet: TabletId(1), first_slot: slot, ..ring.tablets[0].clone() });
+        ring.tablets[0].last_slot = SlotId(slot.0 - 1);
+    };
+    let (store, shared_ring) = (Store::at_time_of_day(), ring.clone());
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if !matches!(request.command, Command::Read(dkc_kv::Read::Scan { .. })) {
+            return store.carry_out(request, tablet);
+        }
+        if request.epoch == 1 {
+            let ring = shared_ring.get().unwrap();
+            if ring.borrow().tablets.len() == 1 {
+                ring.send_modify(split);
+            }
+            return Act::Answer(Answer::NotHere { ring_version: RingVersion(2) });
+        }
+        let keys = Vec::from_iter((tablet == TabletId(1)).then(|| "job:1".into()));
+        Act::Answer(Answer::Reply(dkc_kv::Reply::Keys { keys, next: None }))
+    };
+    let cluster = Cluster::start(1, 1, script).await;
+    ring.set(cluster.ring.clone()).unwrap();
+    let one_slot = |pairs: &mut Vec<Pair>| pairs[2].namespace = namespace.clone();
+    let slave = TestSlave::start_pairs(cluster, Parameters::default(), one_slot).await;
+    let client = &mut Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    assert_eq!(step(client, &["SCAN", "0", "MATCH", "job:*"]).await, ("0".into(), vec!["job:1".into()]));
 }
 
 const KEYS: usize = 70_000;

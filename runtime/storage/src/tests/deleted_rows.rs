@@ -103,7 +103,8 @@ impl Node {
     fn listing_cost(&mut self, live_keys: usize) -> u64 {
         self.visited(|Node { tablet, store, .. }| {
             tablet.read(store, &Read::Operations(operations("KEYS *")), 1).unwrap().unwrap();
-            let scan = Read::Scan { namespace: namespace(), after: Bytes::new(), limit: 1000 };
+            let scan =
+                Read::Scan { namespace: namespace(), prefix: Bytes::new(), after: Bytes::new(), limit: 1000 };
             let reply = tablet.read(store, &scan, 1).unwrap();
             assert!(matches!(reply, Some(Reply::Keys { keys, next: None }) if keys.len() == live_keys));
             let limit = Limit::new(&namespace(), Quota::new(1, Policy::Lru), &Default::default());

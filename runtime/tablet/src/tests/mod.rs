@@ -3,6 +3,7 @@
 pub(super) mod budget;
 mod expiry_counts;
 mod model;
+mod prefix_scans;
 mod split;
 mod tables;
 mod transactions;
@@ -356,7 +357,12 @@ fn a_scan_goes_through_the_tablet_by_its_cursor() {
     replica.at(1, &want.iter().map(|key| set(key, "v")).collect::<Vec<_>>());
     let (mut got, mut after, mut answers) = (Vec::new(), Bytes::new(), 0);
     loop {
-        let read = Read::Scan { namespace: Namespace::default(), after: after.clone(), limit: 10 };
+        let read = Read::Scan {
+            namespace: Namespace::default(),
+            prefix: Bytes::new(),
+            after: after.clone(),
+            limit: 10,
+        };
         let Reply::Keys { keys, next } =
             replica.tablet.read(&replica.rows, &read, u32::MAX).unwrap().unwrap()
         else {
@@ -564,7 +570,8 @@ fn a_listing_waits_for_the_clock_if_it_has_a_key_that_has_expired() {
         Write::Store { key, mode: StoreMode::Set, flags: 0, expiry, value: "v".into() }
     };
     replica.at(1000, &[write("a", Expiry::Never), write("brief", Expiry::At(1100))]);
-    let scan = |limit| Read::Scan { namespace: namespace.clone(), after: Bytes::new(), limit };
+    let scan =
+        |limit| Read::Scan { namespace: namespace.clone(), prefix: Bytes::new(), after: Bytes::new(), limit };
     let keys = |pattern: &'static str| {
         let act = Act::Namespace(NamespaceAct::Keys { pattern: pattern.into(), kind: None, is_scan: true });
         Read::Operations(Box::new(Operations::one(namespace.clone(), Operation { key: Bytes::new(), act })))

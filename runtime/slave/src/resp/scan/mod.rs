@@ -6,11 +6,10 @@
 
 mod format;
 pub(super) mod positions;
-mod prefix;
 
 use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
-use dkc_kv::glob::matches;
+use dkc_kv::glob::{fixed_prefix, matches};
 use dkc_kv::layout::twin_query;
 use dkc_kv::operation::{Act, KeyAct, NamespaceAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
@@ -27,16 +26,15 @@ use super::repeats::Repeats;
 use crate::keys::slot_of_row;
 use format::CursorFormat;
 use positions::ScanPosition;
-use prefix::PrefixRange;
 
 /// The most tablet reads for one `SCAN` call. At the limit, the call returns the keys that it has found,
 /// possibly none, and a cursor from which the client continues.
 const REPLIES_MAX: usize = 64;
+/// The most reads for the keys of a prefix. They skip many rows, and clients wait as little as a second.
+const PREFIX_REPLIES_MAX: usize = 4;
 /// The most keys that one `SCAN` call returns. A larger `COUNT` is reduced to it, because a tablet returns no
 /// more keys at once. It is also the page size for `KEYS` and for the search for a cursor's position.
 const COUNT_MAX: u32 = 10_000;
-/// The size of the first page that `KEYS` reads for a prefix. It is small, because few keys may match.
-const FIRST_PAGE_KEYS: u32 = 256;
 /// `RANDOMKEY` reads up to this many consecutive keys, and picks one of them.
 const SAMPLE_KEYS: u32 = 1000;
 /// `KEYS` fails only if it finds more than this many keys and they also exceed `ANSWER_MAX_BYTES`.
@@ -66,9 +64,9 @@ impl Resp {
 
     async fn scan(&self, scan: &Scan, has_twin: &OnceCell<bool>) -> Result<Value, RouteError> {
         let format = self.cursor_format(scan.cursor, has_twin).await?;
-        let range = scan.pattern.as_ref().and_then(|pattern| PrefixRange::of(&self.namespace, pattern));
+        let prefix = scan.pattern.as_deref().map_or(&[][..], fixed_prefix);
         let (mut keys, next) =
-            self.step(format, format.parse(scan.cursor), scan.count.min(COUNT_MAX), range).await?;
+            self.step(format, format.parse(scan.cursor), scan.count.min(COUNT_MAX), prefix).await?;
         keys.retain(|key| scan.pattern.as_ref().is_none_or(|pattern| matches(pattern, key)));
         keys = self.service.without_hidden(&self.namespace, keys).await?;
         if let Some(kind) = &scan.kind {
@@ -112,13 +110,10 @@ impl Resp {
     }
 
     pub(super) async fn keys(&self, pattern: &Bytes) -> Result<Value, RouteError> {
-        let range = PrefixRange::of(&self.namespace, pattern);
-        let (start, mut limit) =
-            range.as_ref().map_or((Bytes::new(), COUNT_MAX), |range| (range.after.clone(), FIRST_PAGE_KEYS));
-        let (mut found, mut after, mut bytes) = (Vec::new(), Some(start), 0);
+        let (mut found, mut after, mut bytes) = (Vec::new(), Some(Bytes::new()), 0);
         while let Some(row) = after {
-            let (mut keys, next) = self.service.keys_behind(&self.namespace, row, limit).await?;
-            limit = COUNT_MAX.min(4 * limit);
+            let (mut keys, next) =
+                self.service.keys_behind(&self.namespace, fixed_prefix(pattern), row, COUNT_MAX).await?;
             keys.retain(|key| matches(pattern, key));
             for key in self.service.without_hidden(&self.namespace, keys).await? {
                 bytes += key.len() + KEY_OVERHEAD_BYTES;
@@ -132,7 +127,7 @@ impl Resp {
                 );
                 return Err(RouteError::Refused(reason));
             }
-            after = next.filter(|row| range.as_ref().is_none_or(|range| range.continues_after(row)));
+            after = next;
         }
         Ok(Value::texts(found))
     }
@@ -165,7 +160,7 @@ impl Resp {
         let slot = (unique_u64() % u64::from(SLOTS)) as u32;
         for mut after in [Some(Cursor { slot, hash: 0 }.row()), Some(Bytes::new())] {
             while let Some(row) = after {
-                let (keys, next) = self.service.keys_behind(&self.namespace, row, SAMPLE_KEYS).await?;
+                let (keys, next) = self.service.keys_behind(&self.namespace, &[], row, SAMPLE_KEYS).await?;
                 let keys = self.service.without_hidden(&self.namespace, keys).await?;
                 if !keys.is_empty() {
                     let draw = |_| Value::Text(keys[(unique_u64() % keys.len() as u64) as usize].clone());
@@ -183,7 +178,7 @@ impl Resp {
         format: CursorFormat,
         from: Cursor,
         count: u32,
-        range: Option<PrefixRange>,
+        prefix: &[u8],
     ) -> Result<(Vec<Bytes>, Option<Cursor>), RouteError> {
         let (mut found, mut scans) = (Vec::new(), 0);
         if from.slot >= SLOTS {
@@ -192,22 +187,24 @@ impl Resp {
         let Some(mut after) = self.start_row(format, from, &mut scans).await? else {
             return Ok((found, Some(from)));
         };
-        if let Some(range) = &range {
-            after = after.max(range.after.clone());
-        }
-        while scans < REPLIES_MAX && (found.len() as u32) < count {
+        // Another slave may begin this slot again, so a step ends early only after it has left the slot.
+        let (first_slot, enough_scans) = (slot_of_row(&after), scans + PREFIX_REPLIES_MAX);
+        let ends_early = |scans: usize, after: &[u8]| {
+            !prefix.is_empty() && scans >= enough_scans && slot_of_row(after) != first_slot
+        };
+        while scans < REPLIES_MAX && !ends_early(scans, &after) && (found.len() as u32) < count {
             scans += 1;
             let left = count - found.len() as u32;
-            let (keys, next) = self.service.keys_behind(&self.namespace, after, left).await?;
+            let (keys, next) = self.service.keys_behind(&self.namespace, prefix, after, left).await?;
             found.extend(keys);
-            let last_slot = self.namespace.tag().map(|_| self.slot(&Bytes::new()));
-            let next = next.filter(|row| range.as_ref().is_none_or(|range| range.continues_after(row)));
-            match next.filter(|row| last_slot.is_none_or(|last| slot_of_row(row) <= last)) {
+            match next {
                 Some(row) => after = row,
                 None => return Ok((found, None)),
             }
         }
-        let next = self.cursor(format, after, found.last());
+        // Scans with other patterns share the cursor of a key, so it must not lead past skipped keys.
+        let last = found.last().filter(|key| prefix.is_empty() || self.position_of(key) == after);
+        let next = self.cursor(format, after, last);
         Ok((found, Some(next)))
     }
 
@@ -261,11 +258,10 @@ impl Resp {
         };
         while *scans < REPLIES_MAX {
             *scans += 1;
-            let (keys, next) = self.service.keys_behind(&self.namespace, after, COUNT_MAX).await?;
+            let (keys, next) = self.service.keys_behind(&self.namespace, &[], after, COUNT_MAX).await?;
             let is_last = |key: &Bytes| format.mark(self.cursor_after(self.slot(key), key)) == cursor;
             if let Some(key) = keys.into_iter().find(is_last) {
-                let key = Key { namespace: self.namespace.clone(), bytes: key };
-                return Ok(Some(data_row(&key).split_off(1).into()));
+                return Ok(Some(self.position_of(&key)));
             }
             match next.filter(|row| u32::from(slot_of_row(row).0) == start.slot) {
                 Some(row) => after = row,
@@ -275,6 +271,10 @@ impl Resp {
         }
         positions.note(&self.namespace, cursor, ScanPosition::Sought(after));
         Ok(None)
+    }
+
+    fn position_of(&self, key: &Bytes) -> Bytes {
+        data_row(&Key { namespace: self.namespace.clone(), bytes: key.clone() }).split_off(1).into()
     }
 
     fn slot(&self, key: &Bytes) -> SlotId {
