@@ -259,8 +259,11 @@ impl Page {
         }
     }
 
+    #[inline]
     pub(crate) fn child(&self, index: usize) -> Child {
-        let (_, value) = self.item(index);
+        let (ends, data) = self.bytes()[HEADER_BYTES..].split_at(self.length * ENDS_BYTES);
+        let key_end = u32_at(&ends.as_chunks::<ENDS_BYTES>().0[index], 0);
+        let value: &[u8; CHILD_BYTES] = data[key_end..].first_chunk().expect("`decode` has checked the size");
         Child { number: u64_at(value, 0), entries: u64_at(value, 8), bytes: u32_at(value, 16) }
     }
 

@@ -174,7 +174,8 @@ impl Tree {
         read: ReadPage<'_, E>,
         target: Target<'_>,
     ) -> Result<Cursor, E> {
-        let (mut parents, mut page, mut base) = (Vec::new(), self.root.clone(), 0);
+        let (mut page, mut base) = (self.root.clone(), 0);
+        let mut parents = Vec::with_capacity(page.level().into());
         while !page.is_leaf() {
             let index = target.child_in(read, &page, base)?;
             base = target.first_rank_of_child(&page, base, index);
