@@ -302,7 +302,8 @@ fn protocol_error(reason: &str) -> RespParseOutcome {
 
 /// Parses the header of the bulk string at `at`. Returns the string's length and the offset of its first
 /// byte.
-fn string_head(input: &BytesMut, at: usize) -> Result<(usize, usize), RespParseOutcome> {
+#[inline(always)]
+fn string_head(input: &[u8], at: usize) -> Result<(usize, usize), RespParseOutcome> {
     match input.get(at) {
         None => return Err(RespParseOutcome::NeedMore { bytes_min: 1 }),
         Some(b'$') => {}
@@ -322,8 +323,8 @@ const ARRAY_LENGTH_MAX: i64 = i32::MAX as i64;
 pub(crate) const BULK_MAX_BYTES: i64 = 512 * 1024 * 1024;
 
 /// Parses the line that starts at `at`. Returns its number, if it is valid, and the offset of the next line.
-#[inline]
-fn parse_number_line(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize), LineError> {
+#[inline(always)]
+fn parse_number_line(input: &[u8], at: usize) -> Result<(Option<i64>, usize), LineError> {
     let digit = |byte: u8| i64::from(byte - b'0');
     // Most counts and lengths are this short.
     match input[at..] {
@@ -331,11 +332,15 @@ fn parse_number_line(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize)
         [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
             Ok((Some(10 * digit(tens) + digit(ones)), at + 4))
         }
+        [hundreds @ b'1'..=b'9', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
+            Ok((Some(100 * digit(hundreds) + 10 * digit(tens) + digit(ones)), at + 5))
+        }
         _ => parse_long_number_line(input, at),
     }
 }
 
-fn parse_long_number_line(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize), LineError> {
+#[inline(never)]
+fn parse_long_number_line(input: &[u8], at: usize) -> Result<(Option<i64>, usize), LineError> {
     let rest = &input[at..];
     let Some(end) = memchr::memchr(b'\r', &rest[..rest.len().min(LINE_MAX_BYTES)]) else {
         return Err(if rest.len() < LINE_MAX_BYTES { LineError::Missing } else { LineError::TooLong });
