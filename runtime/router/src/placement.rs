@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dkc_base::ids::TabletId;
+use dkc_cluster::ring::RingMap;
 use dkc_kv::Key;
 
 use crate::read_batch::leader_of;
@@ -13,6 +14,12 @@ use crate::routes::View;
 pub struct Placement(pub(super) Arc<View>);
 
 impl Placement {
+    /// Returns the map by which commands are routed. [`Router::ring`](crate::Router::ring) publishes it a
+    /// moment later, so only this one is sure to show a split that a reply has already shown.
+    pub fn ring(&self) -> Arc<RingMap> {
+        self.0.ring.clone()
+    }
+
     pub fn tablet_of(&self, key: &Key) -> TabletId {
         self.0.of_key(key).place.tablet
     }

@@ -141,7 +141,7 @@ impl<P: Protocol> Service<P> {
     }
 
     fn ring(&self) -> Result<Arc<RingMap>, RouteError> {
-        let ring = self.router.ring().borrow().clone();
+        let ring = self.router.placement().map(|placement| placement.ring());
         ring.ok_or_else(|| RouteError::Refused("no ring map yet".into()))
     }
 

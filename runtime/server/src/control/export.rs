@@ -141,9 +141,8 @@ impl ServerControl {
             let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
             return Ok(self.next_part(&key, within).await?.into_page(at));
         }
-        let tablets = self.router.tablets().await?;
         for _ in 0..SCANS_MAX {
-            let Some(scanned) = self.scan(&tablets, at, (namespace, &[]), PAGE_KEYS_MAX).await? else {
+            let Some(scanned) = self.scan(at, (namespace, prefix), PAGE_KEYS_MAX).await? else {
                 return Ok((Vec::new(), None));
             };
             let wanted = scanned.keys.into_iter().filter(|key| key.starts_with(prefix)).collect();

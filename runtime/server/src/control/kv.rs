@@ -134,12 +134,9 @@ impl ServerControl {
         limit: u32,
     ) -> Result<Reply, DataRequestError> {
         let mut at = cursor.map_or(Ok(Cursor::default()), Cursor::parse)?;
-        let tablets = self.router.tablets().await?;
         let mut found = Vec::new();
         for _ in 0..SCANS_MAX {
-            let Some(scanned) =
-                self.scan(&tablets, at, (&namespace, prefix), limit - found.len() as u32).await?
-            else {
+            let Some(scanned) = self.scan(at, (&namespace, prefix), limit - found.len() as u32).await? else {
                 return Ok(Reply::Keys { keys: found, next: None });
             };
             found.extend(scanned.keys.into_iter().filter(|key| key.starts_with(prefix)));
@@ -148,19 +145,31 @@ impl ServerControl {
                 break;
             }
         }
-        let is_end = tablets.iter().all(|tablet| *tablet < at.tablet);
+        let is_end = self.tablet_from(at.tablet).await?.is_none();
         Ok(Reply::Keys { keys: found, next: (!is_end).then(|| at.text().into()) })
+    }
+
+    /// Returns the tablet with this id or the next one. A listing asks at each step, because a split during
+    /// the last step gives keys to a new tablet, which has the highest id.
+    async fn tablet_from(&self, first: TabletId) -> Result<Option<TabletId>, DataRequestError> {
+        self.router.tablets().await?;
+        let ring = self.router.placement().map(|placement| placement.ring());
+        Ok(ring
+            .iter()
+            .flat_map(|ring| &ring.tablets)
+            .map(|place| place.tablet)
+            .filter(|id| *id >= first)
+            .min())
     }
 
     /// Returns the next keys after the cursor, all from one tablet. Returns `None` after the last tablet.
     pub(super) async fn scan(
         &self,
-        tablets: &[TabletId],
         at: Cursor,
         namespace_and_prefix: (&Namespace, &[u8]),
         limit: u32,
     ) -> Result<Option<ScannedKeys>, DataRequestError> {
-        let Some(tablet) = tablets.iter().copied().find(|tablet| *tablet >= at.tablet) else {
+        let Some(tablet) = self.tablet_from(at.tablet).await? else {
             return Ok(None);
         };
         let after = if tablet == at.tablet { at.after.into() } else { Bytes::new() };
