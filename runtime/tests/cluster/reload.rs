@@ -83,8 +83,9 @@ fn a_slave_applies_reloaded_limits_to_open_connections_too() {
     assert_eq!(before.read(&mut end).expect("closed, not reset"), 0, "closed for its silence");
     // Raise the timeout again, so that the next connections stay open while they are counted.
     assert_eq!(reload(&slave, |parameters| parameters.client_idle_timeout_ms = 600_000).len(), 1);
-    let mut open: Vec<TcpStream> = (0..16).map(|_| idle()).collect();
     let connections = || slave.try_node_status().map(|status| status.connections);
+    wait_for("the closed connection's place", || connections() == Some(0));
+    let mut open: Vec<TcpStream> = (0..16).map(|_| idle()).collect();
     wait_for("all of them stand", || connections() == Some(16));
     let mut output = String::new();
     idle().read_to_string(&mut output).expect("an answer");
