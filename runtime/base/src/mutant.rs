@@ -134,6 +134,8 @@ mutants! {
     ReadsOvertakeTheirWrite,
     /// Only the first write of a retried run is looked up in its session, so the others are repeated.
     RunRepeated,
+    /// After a partly answered frame, the router sends the first unanswered command after the others.
+    RestOfFrameReordered,
     /// The change feed leaves out a log entry without reporting a gap.
     FeedSkipsEntry,
     /// The change feed delivers the log entries of a page in reverse order.

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dkc_base::ids::{GroupId, TabletId};
+use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, Frame, Kind, RUN_MAX, WIRE_VERSION, decode_answers};
 use dkc_kv::{Command, Read, Reply, logged_read};
 use dkc_net::{Client, NetError, Receive};
@@ -157,6 +158,9 @@ impl InFlightCommand {
                     left.push_back(member);
                 }
             }
+        }
+        if Mutant::RestOfFrameReordered.is_active() && last_reply.is_some() && answer_of_head.is_some() {
+            left.rotate_left(1);
         }
         let Some(mut head) = InFlightCommand::head_of(left) else { return };
         if last_reply.is_some() {

@@ -25,6 +25,7 @@ mod mutants;
 mod namespace_commands;
 mod network_latency;
 mod operators;
+mod partial_answers;
 mod pauses;
 mod pipelines;
 mod queues;

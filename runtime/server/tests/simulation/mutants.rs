@@ -40,8 +40,10 @@ const NOT_DETECTED_YET: [Mutant; 4] = [
 const IMPOSSIBLE: [Mutant; 2] = [Mutant::LeaderRestore, Mutant::TimeOfCandidate];
 
 /// The mutants that have a dedicated test for the scenario that exposes them. The tests are in `leases`,
-/// `clocks`, `catching_up`, `stalls`, `put_back`, `crowded`, `pauses`, `watches` and `standby`.
-const PLAYED: [Mutant; 26] = [
+/// `clocks`, `catching_up`, `stalls`, `disk_rollback`, `session_limit`, `pauses`, `watches`,
+/// `partial_answers` and `standby`.
+const PLAYED: [Mutant; 27] = [
+    Mutant::RestOfFrameReordered,
     Mutant::ClockJumpFollowedAtOnce,
     Mutant::TabletClockStaysAhead,
     Mutant::NoEffectWithoutLease,

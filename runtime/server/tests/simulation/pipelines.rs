@@ -16,9 +16,8 @@ use crate::record::PipelineStep;
 const FIRST_KEY: u32 = 1_000;
 /// The keys that are in use at one time.
 const KEYS: u32 = 3;
-/// After this many pipelines the next keys are used, so that sessions can keep the replies to reads.
-const PIPELINES_PER_KEYS: usize = 30;
-const STEPS_MAX: u64 = 8;
+/// After at most this many steps the next keys are used, so that sessions can keep the replies to reads.
+const STEPS_PER_KEYS: u64 = 240;
 const PAUSE_MAX_MS: u64 = 80;
 
 fn append(number: u32, piece: u64) -> Command {
@@ -57,15 +56,16 @@ async fn write_then_read(router: &Router, mut commands: Vec<Command>) -> Vec<Out
 }
 
 impl Clients {
-    pub async fn send_pipelines(&self, client: &Client) {
+    pub async fn send_pipelines(&self, client: &Client, steps_max: u64) {
+        let pipelines_per_keys = (STEPS_PER_KEYS / steps_max) as usize;
         while !self.is_over.get() {
-            let generation = (self.record.pipelines.borrow().sent.len() / PIPELINES_PER_KEYS) as u32;
+            let generation = (self.record.pipelines.borrow().sent.len() / pipelines_per_keys) as u32;
             let draw = |_| {
                 let number = FIRST_KEY + generation * KEYS + world().draw(KEYS.into()) as u32;
                 (number, world().chance(75).then(|| self.value()))
             };
             let mut planned: Vec<(u32, Option<u64>)> =
-                (0..2 + world().draw(STEPS_MAX - 1)).map(draw).collect();
+                (0..2 + world().draw(steps_max - 1)).map(draw).collect();
             let has_one_write = planned[0].1.is_some() && world().chance(25);
             if has_one_write {
                 let key = planned[0].0;

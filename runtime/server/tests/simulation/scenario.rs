@@ -36,6 +36,7 @@ const REGIONS_EVERY: u64 = 8;
 const SCRIPTS_EVERY: u64 = 3;
 /// One in this many seeds also uses pipelines.
 const PIPELINES_EVERY: u64 = 4;
+const PIPELINE_STEPS_MAX: u64 = 8;
 /// Two in this many seeds also use transactions, or all if `TRANSACTIONS` is set. One more seed sends
 /// commands across slots and changes their layout. The number is prime, so they meet every other option.
 const TRANSACTIONS_PERIOD: u64 = 11;
@@ -128,7 +129,8 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
         }
     };
     let senders = clients.iter().filter(|_| seed % PIPELINES_EVERY == 1);
-    let pipelines = futures::future::join_all(senders.map(|client| work.send_pipelines(client)));
+    let pipelines =
+        futures::future::join_all(senders.map(|client| work.send_pipelines(client, PIPELINE_STEPS_MAX)));
     // The test of determinism runs seed 7.
     let has_transactions =
         (7..9).contains(&(seed % TRANSACTIONS_PERIOD)) || std::env::var_os("TRANSACTIONS").is_some();
