@@ -519,7 +519,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// Writes the head of a collection or paged string. If the key held another one, its rows become garbage.
     /// If the new head has already expired, the key is removed instead.
     pub(crate) fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: Head) {
-        let is_other = |present: &Head| present.incarnation != head.incarnation;
+        let is_other = |present: &Head| present.id != head.id;
         if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
             self.abandon_elements(&key_row);
         }
@@ -645,7 +645,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if head.is_single_row() {
             return;
         }
-        self.changes.insert(garbage_row(slot_of_row(&key_row.row), head.incarnation), Some(Bytes::new()));
+        self.changes.insert(garbage_row(slot_of_row(&key_row.row), head.id), Some(Bytes::new()));
         self.tablet.has_garbage = true;
     }
 

@@ -2,24 +2,24 @@
 //! entries are in a [`Tree`] whose root is part of the head. [`marks`] lists the kinds of entries.
 //!
 //! ```text
-//! head     in the data row: u8 format 3, the rest of a record's header, u8 type, u64 incarnation, u64 elements,
+//! head     in the data row: u8 format 3, the rest of a record's header, u8 type, u64 id, u64 elements,
 //!          u64 bytes, u64 first, u64 auxiliary bytes, u64 next page, u32 length of `rows_from` (0 = none),
 //!          `rows_from`, root page
-//! page     5 u16 slot, u64 incarnation, 0, u64 number → see `page`
-//! garbage  6 u16 slot, u64 incarnation                → nothing: the rows of this incarnation have no head
+//! page     5 u16 slot, u64 id, 0, u64 number → see `page`
+//! garbage  6 u16 slot, u64 id                → nothing: the rows with this id have no head
 //!
 //! A large string, from state format 8 on (`paged_string`):
 //! head     u8 format 2, and the fields above up to `first`; `bytes` is its length
-//! page     5 u16 slot, u64 incarnation, 0, u64 number → the bytes of the page
+//! page     5 u16 slot, u64 id, 0, u64 number → the bytes of the page
 //!
 //! Up to state format 6, and until `operations::conversion` has replaced them:
 //! head     u8 format 2, and the fields above up to `first`
-//! entry    5 u16 slot, u64 incarnation, mark, name    → the value
+//! entry    5 u16 slot, u64 id, mark, name    → the value
 //! ```
 //!
-//! A collection's incarnation is the version under which it was created. It is unrelated to the incarnation
-//! of a replica. A collection that is deleted, overwritten, expired or flushed loses only its head. Its other
-//! rows become garbage, and each empty batch removes a bounded number of them. A rename moves only the head.
+//! A collection's id is the version under which it was created. A collection that is deleted, overwritten,
+//! expired or flushed loses only its head. Its other rows become garbage, and each empty batch removes a
+//! bounded number of them. A rename moves only the head.
 //!
 //! *Invariant:* every row of kind 5 belongs to a head, a garbage row or a session (see `sessions`).
 
@@ -70,7 +70,7 @@ pub(crate) mod marks {
     }
 }
 
-/// The length of the prefix that all rows of a collection share: kind, slot and incarnation.
+/// The length of the prefix that all rows of a collection share: kind, slot and id.
 pub(crate) const PREFIX_BYTES: usize = 1 + 2 + 8;
 
 /// The position of a new list's first element. It is in the middle of the range, so that the list can grow at
@@ -129,7 +129,7 @@ impl CollectionKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Head {
     pub kind: CollectionKind,
-    pub incarnation: u64,
+    pub id: u64,
     pub elements: u64,
     /// The size of the names and values of the elements.
     pub bytes: u64,
@@ -202,7 +202,7 @@ impl Head {
         out.put_u8(if self.contents.is_some() { FORMAT_TREE_HEAD } else { FORMAT_HEAD });
         header.encode(&mut out);
         out.put_u8(self.kind as u8);
-        out.put_u64(self.incarnation);
+        out.put_u64(self.id);
         out.put_u64(self.elements);
         out.put_u64(self.bytes);
         out.put_u64(self.first);
@@ -233,8 +233,7 @@ impl Head {
             6 => CollectionKind::PagedString,
             _ => return Err(reader.bad("no such type")),
         };
-        let (incarnation, elements, bytes, first) =
-            (reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?);
+        let (id, elements, bytes, first) = (reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?);
         let mut contents = None;
         if value[0] == FORMAT_TREE_HEAD {
             let (auxiliary_bytes, next_page) = (reader.u64()?, reader.u64()?);
@@ -244,7 +243,7 @@ impl Head {
         } else {
             reader.end()?;
         }
-        Ok(Some(Head { kind, incarnation, elements, bytes, first, contents }))
+        Ok(Some(Head { kind, id, elements, bytes, first, contents }))
     }
 
     /// Like `of_row`, but for a value borrowed from a scan. A plain string is not copied.
@@ -254,18 +253,18 @@ impl Head {
 }
 
 /// Returns the prefix that all element rows of a collection share.
-pub(crate) fn element_prefix(slot: SlotId, incarnation: u64) -> [u8; PREFIX_BYTES] {
-    prefix(KIND_ELEMENT, slot, incarnation)
+pub(crate) fn element_prefix(slot: SlotId, id: u64) -> [u8; PREFIX_BYTES] {
+    prefix(KIND_ELEMENT, slot, id)
 }
 
-pub(crate) fn garbage_row(slot: SlotId, incarnation: u64) -> Vec<u8> {
-    prefix(KIND_GARBAGE, slot, incarnation).to_vec()
+pub(crate) fn garbage_row(slot: SlotId, id: u64) -> Vec<u8> {
+    prefix(KIND_GARBAGE, slot, id).to_vec()
 }
 
-fn prefix(kind: u8, slot: SlotId, incarnation: u64) -> [u8; PREFIX_BYTES] {
+fn prefix(kind: u8, slot: SlotId, id: u64) -> [u8; PREFIX_BYTES] {
     let mut row = [kind; PREFIX_BYTES];
     row[1..3].copy_from_slice(&slot.0.to_be_bytes());
-    row[3..].copy_from_slice(&incarnation.to_be_bytes());
+    row[3..].copy_from_slice(&id.to_be_bytes());
     row
 }
 

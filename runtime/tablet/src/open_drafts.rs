@@ -32,7 +32,7 @@ pub(crate) struct Draft {
     pub bases: BTreeMap<Bytes, (u32, u64)>,
     /// The old names of renamed keys, whose pages now belong to another key.
     pub renamed: Vec<Bytes>,
-    /// The key under which the draft has found each collection in the tablet, by its slot and incarnation.
+    /// The key under which the draft has found each collection in the tablet, by its slot and id.
     pub owners: BTreeMap<(SlotId, u64), Bytes>,
     /// The time of the last call.
     pub used_ms: u64,

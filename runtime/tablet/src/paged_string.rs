@@ -73,7 +73,7 @@ pub(crate) struct Pages {
 
 impl Pages {
     fn new(key_row: &KeyRow, head: &Head) -> Pages {
-        let mut prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation).to_vec();
+        let mut prefix = element_prefix(slot_of_row(&key_row.row), head.id).to_vec();
         prefix.push(marks::PAGE);
         Pages { prefix }
     }
@@ -83,15 +83,8 @@ impl Pages {
     }
 }
 
-fn head_of(incarnation: u64, length: u64) -> Head {
-    Head {
-        kind: CollectionKind::PagedString,
-        incarnation,
-        elements: 0,
-        bytes: length,
-        first: 0,
-        contents: None,
-    }
+fn head_of(id: u64, length: u64) -> Head {
+    Head { kind: CollectionKind::PagedString, id, elements: 0, bytes: length, first: 0, contents: None }
 }
 
 /// Returns the numbers of the pages that hold this range of bytes.
@@ -197,7 +190,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let is_large = length > ROW_MAX_BYTES as u64;
         let mut has_changes = key_row.present().is_none_or(|present| present.value_bytes() < length);
         let draft = if let Some(old) = key_row.any_head() {
-            StringDraft::Paged(Pages::new(&key_row, old), head_of(old.incarnation, length))
+            StringDraft::Paged(Pages::new(&key_row, old), head_of(old.id, length))
         } else if is_large && !self.tablet.replays(OldRule::UnpagedStrings) {
             let head = head_of(header.version, length);
             has_changes = true;

@@ -196,7 +196,7 @@ fn abandon_elements<R: Rows>(
     value: &[u8],
 ) -> Result<(), BadBytes> {
     if let Some(head) = Head::peek(value)?.filter(|head| !head.is_single_row()) {
-        let row = garbage_row(slot_of_row(data_row), head.incarnation);
+        let row = garbage_row(slot_of_row(data_row), head.id);
         context.changes.insert(row, Some(Bytes::new()));
         context.tablet.has_garbage = true;
     }

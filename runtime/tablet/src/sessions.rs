@@ -12,7 +12,7 @@
 //! ```
 //!
 //! A large reply has a row of its own, which only a retry reads. The row is in the slot of its write, so it
-//! follows the key through a split. No collection has the incarnation 0.
+//! follows the key through a split. No collection has the id 0.
 //!
 //! Idle sessions expire by a separate clock, which each batch moves by at most `CLOCK_STEP_MAX_MS`. With the
 //! replicated clock, one jump in time could make a tablet forget all sessions while retries are in flight. A

@@ -64,8 +64,7 @@ impl<R: Rows> View<'_, R> {
             // Another client may have renamed a collection whose pages the draft has already changed.
             let row = data_row(&key_of(&part.key.namespace, key));
             if let Some(head) = self.row(&row)?.as_ref().map(Head::of_row).transpose()?.flatten()
-                && draft.owners.entry((slot_of_row(&row), head.incarnation)).or_insert_with(|| key.clone())
-                    != key
+                && draft.owners.entry((slot_of_row(&row), head.id)).or_insert_with(|| key.clone()) != key
             {
                 return Ok(false);
             }

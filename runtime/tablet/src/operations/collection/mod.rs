@@ -117,7 +117,7 @@ impl<R: Rows> View<'_, R> {
         if head.is_single_row() {
             return Ok(all);
         }
-        let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
+        let prefix = element_prefix(slot_of_row(&key_row.row), head.id);
         self.scan(&prefix, &[], &mut |name, value| {
             self.meter.count_loaded(name.len() + value.len());
             all.push((name.to_vec(), Bytes::copy_from_slice(value)));
@@ -140,9 +140,9 @@ impl<R: Rows> ApplyContext<'_, R> {
             Ok(open) => return Ok(open),
             Err(key_row) => key_row,
         };
-        let incarnation = self.tablet.next_version();
+        let id = self.tablet.next_version();
         let contents = self.tablet.uses_trees().then(Contents::default);
-        let head = Head { kind, incarnation, elements: 0, bytes: 0, first: LIST_MIDDLE, contents };
+        let head = Head { kind, id, elements: 0, bytes: 0, first: LIST_MIDDLE, contents };
         Ok(OpenCollection::new(key_row, head))
     }
 

@@ -109,7 +109,7 @@ fn page_row(prefix: &Prefix, number: u64) -> [u8; PREFIX_BYTES + 1 + 8] {
 
 impl OpenCollection {
     pub(crate) fn new(key_row: KeyRow, head: Head) -> OpenCollection {
-        let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
+        let prefix = element_prefix(slot_of_row(&key_row.row), head.id);
         OpenCollection { key_row, head, prefix }
     }
 

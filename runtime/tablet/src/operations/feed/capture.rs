@@ -287,11 +287,11 @@ impl Tablet {
             old_row.as_ref().zip(old.as_ref()).filter(|(_, old)| old.has_entry_rows())
             && decode_record(old_row)
                 .is_ok_and(|old| (old.version, old.expires_at_ms) == (record.version, record.expires_at_ms))
-            && (old.incarnation, old.elements) == (head.incarnation, head.elements)
+            && (old.id, old.elements) == (head.id, head.elements)
         {
             return Ok(Some(Vec::new()));
         }
-        let is_same = |old: &Head| old.incarnation == head.incarnation && !old.has_entry_rows();
+        let is_same = |old: &Head| old.id == head.id && !old.has_entry_rows();
         let Some(old) = old.filter(is_same) else { return Ok(None) };
         let prefix = page_prefix(row, head);
         let written = changes.range(prefix.clone()..prefix_end(&prefix)).map(|(row, value)| {

@@ -18,7 +18,7 @@ pub(super) fn key_of(row: &[u8]) -> Result<Key, BadBytes> {
 
 /// Returns the prefix of the page rows of the key with this data row and head.
 pub(super) fn page_prefix(row: &[u8], head: &Head) -> Vec<u8> {
-    [&element_prefix(slot_of_row(row), head.incarnation)[..], &[marks::PAGE]].concat()
+    [&element_prefix(slot_of_row(row), head.id)[..], &[marks::PAGE]].concat()
 }
 
 /// Describes the written pages of a string. They may lack their trailing zeros.

@@ -38,7 +38,7 @@ pub(crate) struct Shortcuts {
 /// The keys from which an entry may have renamed a large value, each with its old data row.
 #[derive(Default)]
 struct Sources {
-    by_incarnation: BTreeMap<u64, (Key, Bytes)>,
+    by_id: BTreeMap<u64, (Key, Bytes)>,
     /// The large strings of one row that the entry has removed.
     strings: Vec<(Key, Bytes)>,
 }
@@ -50,7 +50,7 @@ impl Sources {
         let is_same_slot =
             |from: &Key| from != key && from.namespace == key.namespace && slot(from) == slot(key);
         if let Some(head) = head {
-            return self.by_incarnation.remove(&head.incarnation).filter(|(from, _)| is_same_slot(from));
+            return self.by_id.remove(&head.id).filter(|(from, _)| is_same_slot(from));
         }
         let is_equal = |old: &Bytes| decode_record(old).is_ok_and(|old| old.value == record.value);
         let place = self.strings.iter().position(|(from, old)| is_same_slot(from) && is_equal(old))?;
@@ -111,7 +111,7 @@ impl Tablet {
         for (row, value) in changes.range(vec![KIND_DATA]..vec![KIND_ELEMENT]) {
             let Some(old) = before.get(row)? else { continue };
             if let Some(head) = Head::of_row(&old)? {
-                sources.by_incarnation.insert(head.incarnation, (key_of(row)?, old));
+                sources.by_id.insert(head.id, (key_of(row)?, old));
             } else if value.is_none() && is_large(&old, None) {
                 let key = key_of(row)?;
                 if self.live_string(&key, &old).is_some() {

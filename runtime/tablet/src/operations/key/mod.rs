@@ -200,8 +200,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         let elements = self.view().all_rows(&key_row, head)?;
         let header = self.new_header(record.flags, record.expires_at_ms);
-        let copied = crate::head::Head { incarnation: header.version, ..head.clone() };
-        let prefix = crate::head::element_prefix(crate::head::slot_of_row(&target.row), copied.incarnation);
+        let copied = crate::head::Head { id: header.version, ..head.clone() };
+        let prefix = crate::head::element_prefix(crate::head::slot_of_row(&target.row), copied.id);
         for (suffix, value) in elements {
             self.check_changes()?;
             self.changes.insert([&prefix[..], &suffix[..]].concat(), Some(value));

@@ -119,7 +119,7 @@ impl Replica {
             if let Some(head) = Head::of_row(value).unwrap() {
                 assert!(head.elements > 0);
                 bytes += head.counted_bytes();
-                let place = [&row[1..3], &head.incarnation.to_be_bytes()].concat();
+                let place = [&row[1..3], &head.id.to_be_bytes()].concat();
                 let (elements, element_bytes, pages) = self.measure_tree(&place, &head);
                 got.insert(place.clone(), (elements, element_bytes, 0));
                 wanted.insert(place, (head.elements, head.bytes, pages));

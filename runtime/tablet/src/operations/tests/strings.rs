@@ -52,7 +52,7 @@ impl Replica {
     fn check_pages(&self) -> usize {
         let heads = BTreeMap::from_iter(self.of_kind(KIND_DATA).filter_map(|(row, value)| {
             let head = Head::of_row(value).unwrap().filter(Head::is_string)?;
-            Some(([&row[1..3], &head.incarnation.to_be_bytes()].concat(), head.bytes as usize))
+            Some(([&row[1..3], &head.id.to_be_bytes()].concat(), head.bytes as usize))
         }));
         for (row, page) in self.of_kind(KIND_ELEMENT) {
             let is_garbage = self.rows.contains_key(&[&[KIND_GARBAGE], &row[1..11]].concat());
