@@ -66,13 +66,7 @@ impl Drop for Applications {
 
 /// Starts three servers and a slave, and returns the port of a one-slot pair.
 fn create(loopback: &Loopback, released: Option<&str>) -> u16 {
-    let ok = |line: &str| {
-        let Some(released) = released else { return drop(loopback.ok(line)) };
-        let (current, mut command) = (loopback.stage.program(), Command::new(released));
-        command.envs(current.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let output = command.args(shlex::split(line).unwrap()).output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-    };
+    let ok = |line: &str| loopback.ok_with(released, line);
     let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", loopback.port(number))).join(" ");
     let port = free_port();
     ok(&format!("register cluster -n c0 {members}"));
@@ -80,11 +74,7 @@ fn create(loopback: &Loopback, released: Option<&str>) -> u16 {
     ok(&format!(
         "register pair --id 0 --protocol redis --namespace jobs --one-slot --listen 127.0.0.1:{port}"
     ));
-    if released.is_some() {
-        ok("deploy --yes")
-    } else {
-        loopback.deploy()
-    }
+    loopback.deploy_with(released);
     ok("start cluster -n c0 --yes");
     ok("start slave --id 0 --yes");
     port
@@ -124,7 +114,8 @@ fn leader_of_jobs(loopback: &Loopback) -> Option<usize> {
 #[ignore = "needs Python"]
 fn every_job_runs_once_while_leaders_die_the_slave_restarts_and_the_cluster_is_upgraded() {
     let jobs = std::env::var("JOBS").map_or(JOBS_DEFAULT, |text| text.parse().expect("JOBS is a number"));
-    let (loopback, released) = (Loopback::bare(3), std::env::var("RELEASED_DKC").ok());
+    let released = std::env::var("RELEASED_DKC").ok();
+    let loopback = Loopback::bare_of(released.as_deref(), 3);
     let port = create(&loopback, released.as_deref());
     if released.is_some() {
         upgrade_from_release(&loopback, port);

@@ -30,10 +30,16 @@ impl Loopback {
 
     /// Registers one host, and reserves a port for each server of a cluster `c0`.
     pub fn bare(servers: usize) -> Loopback {
+        Loopback::bare_of(None, servers)
+    }
+
+    /// Like `bare`. If `released` names a program, that one writes the inventory, so that it can read it.
+    pub fn bare_of(released: Option<&str>, servers: usize) -> Loopback {
         let stage = Stage::empty();
         let ports = (0..servers).map(|_| free_port()).collect();
         let loopback = Loopback { stage, ports };
-        loopback.ok(&format!("register host --local --data-dir {} 127.0.0.1", loopback.data()));
+        loopback
+            .ok_with(released, &format!("register host --local --data-dir {} 127.0.0.1", loopback.data()));
         // This keeps the test from touching this machine's systemd.
         std::fs::write(loopback.stage.inventory().join(".supervised"), "").expect("written");
         loopback
@@ -78,6 +84,22 @@ impl Loopback {
     pub fn deploy(&self) {
         preinstall(Path::new(&self.data()));
         self.ok("deploy --yes");
+    }
+
+    /// Like `deploy`, with the `released` program if there is one.
+    #[track_caller]
+    pub fn deploy_with(&self, released: Option<&str>) {
+        if released.is_some() { self.ok_with(released, "deploy --yes") } else { self.deploy() }
+    }
+
+    /// Like `ok`, with the `released` program if there is one.
+    #[track_caller]
+    pub fn ok_with(&self, released: Option<&str>, line: &str) {
+        let Some(released) = released else { return drop(self.ok(line)) };
+        let (current, mut command) = (self.stage.program(), Command::new(released));
+        command.envs(current.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let output = command.args(shlex::split(line).expect("a valid line")).output().expect("it runs");
+        assert!(output.status.success(), "{line}: {output:?}");
     }
 
     pub fn port(&self, number: usize) -> u16 {

@@ -6,7 +6,6 @@
 //! the clusters, and the run begins with their upgrade.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -39,13 +38,7 @@ fn value(version: u64) -> Vec<u8> {
 
 /// Creates `c0` with three servers, its standby `c1`, and a slave for each. Returns the slaves' ports.
 pub fn create(loopback: &Loopback, released: Option<&str>) -> [String; 2] {
-    let ok = |line: &str| {
-        let Some(released) = released else { return drop(loopback.ok(line)) };
-        let (current, mut command) = (loopback.stage.program(), Command::new(released));
-        command.envs(current.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let output = command.args(shlex::split(line).unwrap()).output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-    };
+    let ok = |line: &str| loopback.ok_with(released, line);
     let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", loopback.port(number))).join(" ");
     ok(&format!("register cluster -n c0 {PACE} --config persist_interval_ms=1s --tablets 2 {members}"));
     ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
@@ -55,11 +48,7 @@ pub fn create(loopback: &Loopback, released: Option<&str>) -> [String; 2] {
         ok(&format!("register pair --id {id} --protocol redis --spread --listen 127.0.0.1:{port}"));
         port
     });
-    if released.is_some() {
-        ok("deploy --yes")
-    } else {
-        loopback.deploy()
-    }
+    loopback.deploy_with(released);
     for id in [0, 1] {
         ok(&format!("start cluster -n c{id} --yes"));
         ok(&format!("start slave --id {id} --yes"));
@@ -140,7 +129,8 @@ fn compact(loopback: &Loopback, number: u32) {
 #[test]
 #[ignore = "needs Redis"]
 fn maintenance_under_load_loses_no_value_and_makes_no_gap() {
-    let (loopback, released) = (Loopback::bare(3), std::env::var("RELEASED_DKC").ok());
+    let released = std::env::var("RELEASED_DKC").ok();
+    let loopback = Loopback::bare_of(released.as_deref(), 3);
     let [primary, standby] = create(&loopback, released.as_deref());
     let mut versions: BTreeMap<usize, u64> = (0..KEYS).zip(0..).collect();
     let writes: Vec<_> =
