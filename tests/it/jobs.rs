@@ -80,20 +80,14 @@ fn create(loopback: &Loopback, released: Option<&str>) -> u16 {
     port
 }
 
-/// Upgrades a cluster of a release as the manual says. The release refuses large jobs, and its slave closes
-/// all connections in an upgrade. So only the servers are upgraded and rolled back under load, and the jobs
-/// are small.
+/// Upgrades the servers and the slave of a release under load, rolls them back and upgrades them again.
 fn upgrade_from_release(loopback: &Loopback, port: u16) {
     let mut applications = Applications::start(port, "small", &ONE_SLOT_DRIVERS);
-    for options in ["--hold-formats", "--rollback", ""] {
-        loopback.ok(&format!("upgrade -n c0 --without-slaves {options} --yes"));
+    for options in ["", "--rollback", "", "--finish"] {
+        loopback.ok(&format!("upgrade -n c0 {options} --yes"));
         applications.ask("step");
     }
     applications.ask("end");
-    drop(applications);
-    loopback.ok("upgrade -n c0 --yes");
-    loopback.ok("modify config -c c0 value_max_bytes=64MiB log_segment_bytes=65MiB");
-    loopback.ok("apply config -c c0 --yes");
 }
 
 /// Returns the server that leads the tablet with the longest log, which is the tablet of the jobs.

@@ -144,8 +144,7 @@ fn maintenance_under_load_loses_no_value_and_makes_no_gap() {
         let _ends = EndsWriter(&is_over);
         scope.spawn(|| overwrite(&primary, &mut versions, &is_over));
         if released.is_some() {
-            // An upgraded slave would close the writer's connection.
-            loopback.ok("upgrade -n c0 --without-slaves --yes");
+            loopback.ok("upgrade -n c0 --yes");
             loopback.ok("upgrade -n c1 --yes");
         }
         churn(&loopback, &mut members);
