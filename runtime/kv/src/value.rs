@@ -339,8 +339,9 @@ fn size_of_other(value: &Value) -> usize {
 }
 
 fn put_number(tag: u8, number: u64, out: &mut BytesMut) {
-    out.put_u8(tag);
-    out.put_u64(number);
+    let mut field = [tag; 1 + 8];
+    field[1..].copy_from_slice(&number.to_be_bytes());
+    out.put_slice(&field);
 }
 
 #[inline]
