@@ -10,8 +10,8 @@
 //! ```
 //!
 //! *Invariant:* decoding is bounds-checked, and either consumes every byte or fails. It allocates at most a
-//! small multiple of the input size. Keys and values are slices of the input, except in operations, where
-//! they are copied.
+//! small multiple of the input size. Keys and values are slices of the input, except for some arguments of
+//! operations (see [`Operations::decode`]).
 //!
 //! *Invariant:* tags are never reused.
 

@@ -112,6 +112,10 @@ impl<'a> Reader<'a> {
         Ok(slice)
     }
 
+    pub(super) fn buffer(&self) -> &'a Bytes {
+        self.bytes
+    }
+
     /// Returns a part of the buffer that `raw` has lent, without copying it.
     #[inline]
     pub(super) fn share(&self, part: &[u8]) -> Bytes {

@@ -15,6 +15,7 @@ pub enum HashAct {
     /// `HSET` and `HMSET`
     Set {
         /// The fields and their values. A repeated field gets its last value.
+        #[serde(deserialize_with = "super::slices::shared")]
         pairs: Vec<(Bytes, Bytes)>,
         /// Whether to reply `OK` (`HMSET`) instead of the number of new fields (`HSET`).
         says_okay: bool,

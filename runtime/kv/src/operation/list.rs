@@ -26,6 +26,7 @@ pub enum ListAct {
         /// The end at which the elements are added, one after the other.
         end: End,
         /// The elements to add, at least one.
+        #[serde(deserialize_with = "super::slices::shared")]
         elements: Vec<Bytes>,
         /// Whether to do nothing if the list does not exist (`LPUSHX`, `RPUSHX`).
         only_if_present: bool,

@@ -22,6 +22,7 @@ mod part;
 mod per_key;
 mod script;
 mod set;
+mod slices;
 mod sort;
 mod sorted_set;
 pub mod stream;
@@ -378,10 +379,10 @@ impl Operations {
     }
 
     /// Reads encoded operations. It refuses more than [`BULK_OPERATIONS_MAX`] of them, and variants from a
-    /// later release. The first key of each operation is a slice of the reader's buffer.
+    /// later release. First keys, and the values of frequent writes, are slices of the reader's buffer.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Operations, BadBytes> {
-        let operations =
-            encoding::decode_operations(reader).ok_or_else(|| reader.bad("operations are unknown here"))?;
+        let operations = slices::of_source(reader.buffer(), || encoding::decode_operations(reader))
+            .ok_or_else(|| reader.bad("operations are unknown here"))?;
         if operations.commands().len() > BULK_OPERATIONS_MAX {
             return Err(reader.bad("too many operations"));
         }

@@ -15,6 +15,7 @@ pub enum SetAct {
     /// `SADD`. Returns the number of new members.
     Add {
         /// The members to add, at least one.
+        #[serde(deserialize_with = "super::slices::shared")]
         members: Vec<Bytes>,
     },
     /// `SREM`. Returns the number of members that existed.

@@ -143,6 +143,7 @@ pub enum SortedSetAct {
         /// The options of the command.
         how: AddHow,
         /// The scores and members to add, at least one.
+        #[serde(deserialize_with = "super::slices::shared")]
         elements: Vec<(Score, Bytes)>,
     },
     /// `ZINCRBY`

@@ -165,6 +165,7 @@ pub enum StreamAct {
     /// `XADD`. In `fields`, names and values alternate.
     Add {
         id: NewId,
+        #[serde(deserialize_with = "super::slices::shared")]
         fields: Vec<Bytes>,
         trim: Option<Trim>,
         only_if_present: bool,

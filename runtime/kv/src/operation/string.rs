@@ -46,6 +46,7 @@ pub enum StringAct {
     /// `SET`, `SETNX`, `SETEX`, `PSETEX` and `GETSET`
     Set {
         /// The new value.
+        #[serde(deserialize_with = "super::slices::shared")]
         value: Bytes,
         /// `NX` or `XX`.
         condition: Option<Condition>,
@@ -57,8 +58,10 @@ pub enum StringAct {
     /// `MSET` and `MSETNX`
     SetMany {
         /// The value of the first key.
+        #[serde(deserialize_with = "super::slices::shared")]
         value: Bytes,
         /// Further keys and their values.
+        #[serde(deserialize_with = "super::slices::shared")]
         others: Vec<(Bytes, Bytes)>,
         /// `MSETNX`: nothing is written if any of the keys exists.
         only_if_none: bool,
