@@ -13,8 +13,8 @@
 //! *Invariant:* every block of a size class comes from the system's allocator with the layout of that class.
 //! Any thread can therefore reuse or free it.
 //!
-//! *Invariant:* every thread gets a cache, which keeps less than 1.1 MB and ends with the thread. The depot
-//! keeps at most `DEPOT_MAX_BYTES`.
+//! *Invariant:* every thread gets a cache, which keeps about 1.2 MB at most and ends with the thread. The
+//! depot keeps at most `DEPOT_MAX_BYTES`.
 
 #![expect(unsafe_code, reason = "an allocator works with raw memory")]
 
@@ -32,6 +32,10 @@ use depot::Depot;
 use magazine::Magazine;
 use size_class::{CLASSES, SizeClass};
 
+/// The most empty magazines that a thread keeps. A burst of allocations leaves them behind, and the burst of
+/// frees after it needs as many.
+const SPARES_MAX: usize = 256;
+
 #[global_allocator]
 static ALLOCATOR: CachingAllocator = CachingAllocator;
 static DEPOT: Depot = Depot::new();
@@ -47,7 +51,7 @@ struct CacheOwner;
 
 impl Drop for CacheOwner {
     fn drop(&mut self) {
-        CACHE.with(|cache| cache.magazines.iter().for_each(|magazine| magazine.set(None)));
+        CACHE.with(|cache| cache.magazines.iter().chain(&cache.spares).for_each(|place| place.set(None)));
     }
 }
 
@@ -59,12 +63,32 @@ fn with_owned_cache<T>(work: impl FnOnce(&ThreadCache<'_>) -> T) -> Option<T> {
 struct ThreadCache<'d> {
     /// Once a class has a magazine, it has one until the thread ends.
     magazines: [Cell<Option<Magazine>>; CLASSES],
+    /// A stack of empty magazines, and its height.
+    spares: [Cell<Option<Magazine>>; SPARES_MAX],
+    spare_count: Cell<usize>,
     depot: &'d Depot,
 }
 
 impl<'d> ThreadCache<'d> {
     const fn new(depot: &'d Depot) -> Self {
-        ThreadCache { magazines: [const { Cell::new(None) }; CLASSES], depot }
+        ThreadCache {
+            magazines: [const { Cell::new(None) }; CLASSES],
+            spares: [const { Cell::new(None) }; SPARES_MAX],
+            spare_count: Cell::new(0),
+            depot,
+        }
+    }
+
+    fn take_spare(&self) -> Option<Magazine> {
+        self.spare_count.set(self.spare_count.get().checked_sub(1)?);
+        self.spares[self.spare_count.get()].take()
+    }
+
+    fn keep_spare(&self, empty: Magazine) {
+        if let Some(place) = self.spares.get(self.spare_count.get()) {
+            place.set(Some(empty));
+            self.spare_count.update(|count| count + 1);
+        }
     }
 
     /// Takes out the magazine of a class, which the caller must put back.
@@ -73,21 +97,26 @@ impl<'d> ThreadCache<'d> {
     }
 
     /// Lends the magazine of a class to `work`, if the thread has one.
+    ///
+    /// # Safety
+    ///
+    /// `work` must not use the cache.
     #[inline(always)]
-    fn with_magazine<T>(&self, class: SizeClass, work: impl FnOnce(&mut Magazine) -> Option<T>) -> Option<T> {
-        let place = self.magazines.get(class.0)?;
-        let mut magazine = ManuallyDrop::new(place.take()?);
-        let result = work(&mut magazine);
-        // The place is empty, so this leaks nothing, and it spares the callers the code that drops a
-        // magazine.
-        std::mem::forget(place.replace(Some(ManuallyDrop::into_inner(magazine))));
-        result
+    unsafe fn with_magazine<T>(
+        &self,
+        class: SizeClass,
+        work: impl FnOnce(&mut Magazine) -> Option<T>,
+    ) -> Option<T> {
+        // SAFETY: only this thread reaches the cell, and it does not while `work` runs.
+        work(unsafe { &mut *self.magazines.get(class.0)?.as_ptr() }.as_mut()?)
     }
 
     fn pop(&self, class: SizeClass) -> Option<*mut u8> {
         let mut magazine = self.take_magazine(class)?;
-        if magazine.is_empty() {
-            magazine = self.depot.take(class).unwrap_or(magazine);
+        if magazine.is_empty()
+            && let Some(stocked) = self.depot.take(class)
+        {
+            self.keep_spare(std::mem::replace(&mut magazine, stocked));
         }
         let block = magazine.pop();
         self.magazines[class.0].set(Some(magazine));
@@ -102,9 +131,9 @@ impl<'d> ThreadCache<'d> {
     unsafe fn push(&self, class: SizeClass, block: *mut u8) -> bool {
         let Some(mut magazine) = self.take_magazine(class) else { return false };
         if magazine.is_full()
-            && let Some(surplus) = magazine.take_older_half()
+            && let Some(empty) = self.take_spare().or_else(|| Magazine::new(class))
         {
-            self.depot.put(surplus);
+            self.depot.put(magazine.take_older_half(empty));
         }
         let has_room = !magazine.is_full();
         if has_room {
@@ -148,10 +177,15 @@ unsafe fn dealloc_to_depot(block: *mut u8, layout: Layout) {
 }
 
 /// Lends this thread's magazine for a layout to `work`, if there is one.
+///
+/// # Safety
+///
+/// `work` must neither allocate nor free.
 #[inline(always)]
-fn with_magazine<T>(layout: Layout, work: impl FnOnce(&mut Magazine) -> Option<T>) -> Option<T> {
+unsafe fn with_magazine<T>(layout: Layout, work: impl FnOnce(&mut Magazine) -> Option<T>) -> Option<T> {
     let class = SizeClass::of(layout)?;
-    CACHE.with(|cache| cache.with_magazine(class, work))
+    // SAFETY: only allocating and freeing use the cache.
+    CACHE.with(|cache| unsafe { cache.with_magazine(class, work) })
 }
 
 // SAFETY: a class's layout is at least as large and as aligned as every layout in the class, and a cached
@@ -161,13 +195,14 @@ fn with_magazine<T>(layout: Layout, work: impl FnOnce(&mut Magazine) -> Option<T
 unsafe impl GlobalAlloc for CachingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller guarantees that the layout is not empty.
-        with_magazine(layout, Magazine::pop).unwrap_or_else(|| unsafe { alloc_from_depot(layout) })
+        // SAFETY: the caller guarantees that the layout is not empty, and `pop` only reads an array.
+        unsafe { with_magazine(layout, Magazine::pop).unwrap_or_else(|| alloc_from_depot(layout)) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller gives up the block, and passes the layout from which its class was computed.
+        // `push` only writes to an array.
         unsafe {
             if with_magazine(layout, |magazine| (!magazine.is_full()).then(|| magazine.push(block))).is_none()
             {

@@ -101,15 +101,24 @@ impl Magazine {
         contents.count += 1;
     }
 
-    /// Moves the blocks that were freed first into a new magazine.
+    /// Prepares an empty magazine for the blocks of another class.
+    pub(crate) fn reuse_for(mut self, class: SizeClass) -> Magazine {
+        let contents = self.contents_mut();
+        assert!(contents.count == 0);
+        (contents.class, contents.capacity) = (class, capacity_of(class));
+        self
+    }
+
+    /// Moves the blocks that were freed first into `empty`.
     #[cold]
-    pub(crate) fn take_older_half(&mut self) -> Option<Magazine> {
-        let mut older = Magazine::new(self.class())?;
+    pub(crate) fn take_older_half(&mut self, empty: Magazine) -> Magazine {
+        let mut older = empty.reuse_for(self.class());
         let (from, to) = (self.contents_mut(), older.contents_mut());
-        (to.blocks, to.count) = (from.blocks, from.count / 2);
+        to.count = from.count / 2;
+        to.blocks[..to.count].copy_from_slice(&from.blocks[..to.count]);
         from.blocks.copy_within(to.count..from.count, 0);
         from.count -= to.count;
-        Some(older)
+        older
     }
 }
 

@@ -17,16 +17,24 @@ pub(crate) const CLASSES: usize = BLOCK_MAX_BYTES / ALIGNMENT + 1;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SizeClass(pub usize);
 
+/// The class for each size, in units of `HEADER_BYTES`. A lookup is shorter than the computation.
+static CLASS_BY_SIZE: [u16; BLOCK_MAX_BYTES / HEADER_BYTES] = {
+    let (mut all, mut units) = ([0; _], 0);
+    while units < all.len() {
+        let bytes = (units + 1) * HEADER_BYTES;
+        let step = if bytes <= FINE_MAX_BYTES { ALIGNMENT } else { COARSE_STEP_BYTES };
+        all[units] = if bytes <= ALIGNMENT { 2 } else { (bytes.next_multiple_of(step) / ALIGNMENT) as u16 };
+        units += 1;
+    }
+    all
+};
+
 impl SizeClass {
     /// Returns `None` for a block that is not cached.
     #[inline]
     pub(crate) fn of(layout: Layout) -> Option<SizeClass> {
-        if layout.size() > BLOCK_MAX_BYTES - HEADER_BYTES || layout.align() > ALIGNMENT {
-            return None;
-        }
-        let bytes = layout.size() + HEADER_BYTES;
-        let mask = if bytes <= FINE_MAX_BYTES { ALIGNMENT - 1 } else { COARSE_STEP_BYTES - 1 };
-        Some(SizeClass((((bytes + mask) & !mask) / ALIGNMENT).max(2)))
+        let class = CLASS_BY_SIZE.get(layout.size().wrapping_add(HEADER_BYTES - 1) / HEADER_BYTES)?;
+        (layout.align() <= ALIGNMENT).then_some(SizeClass(usize::from(*class)))
     }
 
     #[inline]

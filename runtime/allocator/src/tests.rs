@@ -61,7 +61,7 @@ fn halving_a_full_magazine_leaves_each_block_in_exactly_one_half() {
         let mut newer = full_magazine(class);
         let bytes = newer.size_bytes() - Magazine::new(class).unwrap().size_bytes();
         assert!(bytes <= magazine::MAGAZINE_MAX_BYTES);
-        let mut older = newer.take_older_half().unwrap();
+        let mut older = newer.take_older_half(Magazine::new(SizeClass(2)).unwrap());
         assert!(!older.is_empty() && !newer.is_full());
         let blocks: Vec<_> = std::iter::from_fn(|| newer.pop().or_else(|| older.pop())).collect();
         assert_eq!(blocks.len() * class.bytes(), bytes);
