@@ -56,8 +56,8 @@ pub struct Parser {
     has_started: bool,
     /// The limit that caused the latest `RespParseOutcome::TooLarge`.
     exceeded: Limit,
-    /// An empty vector for the ranges of the next command.
-    spare_ranges: Vec<Range<usize>>,
+    /// The ranges of the complete arguments of a partly parsed command, which are still in the input.
+    found: Vec<Range<usize>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -71,10 +71,8 @@ enum Limit {
 #[derive(Debug)]
 enum State {
     Start,
-    /// A command is partly parsed. `found` has the ranges of its complete arguments, which are still at the
-    /// start of the input.
+    /// A command is partly parsed, and its next argument begins at `at`.
     Strings {
-        found: Vec<Range<usize>>,
         missing: usize,
         at: usize,
     },
@@ -101,7 +99,7 @@ impl Parser {
             state: State::Start,
             has_started: false,
             exceeded: Limit::Value,
-            spare_ranges: Vec::new(),
+            found: Vec::new(),
         }
     }
 
@@ -124,8 +122,8 @@ impl Parser {
 
     /// Returns the part of an incomplete command that the parser has removed from the input.
     pub fn consumed_start(&self) -> Vec<u8> {
-        let State::Strings { found, missing, .. } = &self.state else { return Vec::new() };
-        format!("*{}\r\n", found.len() + missing).into_bytes()
+        let State::Strings { missing, .. } = &self.state else { return Vec::new() };
+        format!("*{}\r\n", self.found.len() + missing).into_bytes()
     }
 
     /// Removes the next command from the input and returns it.
@@ -134,7 +132,7 @@ impl Parser {
             let step = match &mut self.state {
                 State::Broken => Some(RespParseOutcome::Foreign),
                 State::Start => self.start(input),
-                State::Strings { .. } => self.strings(input),
+                &mut State::Strings { missing, at } => self.strings(input, missing, at),
                 State::Swallowing { .. } => self.discard_input(input),
             };
             if let Some(parsed) = step {
@@ -149,10 +147,10 @@ impl Parser {
     /// Discards the partly received command, because the caller has no memory for the rest of it. Returns
     /// false if the parser is not inside an array, and so cannot find the end of the command.
     pub fn refuse(&mut self, input: &mut BytesMut) -> bool {
-        let State::Strings { missing, at, .. } = &self.state else { return false };
+        let State::Strings { missing, at } = &self.state else { return false };
         let (missing, at) = (*missing, *at);
         input.advance(at.min(input.len()));
-        self.state = State::Swallowing { missing, bytes: 0, outcome: RespParseOutcome::NoRoom };
+        self.start_discarding(missing, 0, RespParseOutcome::NoRoom);
         true
     }
 
@@ -199,47 +197,55 @@ impl Parser {
         self.has_started = true;
         if count > ARGUMENTS_MAX as i64 {
             self.exceeded = Limit::Arguments;
-            self.state =
-                State::Swallowing { missing: count as usize, bytes: 0, outcome: RespParseOutcome::TooLarge };
+            self.start_discarding(count as usize, 0, RespParseOutcome::TooLarge);
         } else if count > 0 {
-            let found = std::mem::take(&mut self.spare_ranges);
-            self.state = State::Strings { found, missing: count as usize, at: 0 };
+            self.found.clear();
+            return self.strings(input, count as usize, 0);
         }
         None
     }
 
-    fn strings(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
-        let State::Strings { found, missing, at } = &mut self.state else { return None };
-        while *missing > 0 {
-            let (length, begin) = match string_head(input, *at) {
+    fn strings(
+        &mut self,
+        input: &mut BytesMut,
+        mut missing: usize,
+        mut at: usize,
+    ) -> Option<RespParseOutcome> {
+        let bytes = &input[..];
+        while missing > 0 {
+            let (length, begin) = match string_head(bytes, at) {
                 Ok(head) => head,
-                Err(parsed) => return Some(parsed),
+                Err(parsed) => {
+                    self.state = State::Strings { missing, at };
+                    return Some(parsed);
+                }
             };
-            if let Some(limit) = exceeded_limit(input, found, begin..begin + length, self.value_max_bytes) {
-                self.exceeded = limit;
+            let (string, end) = (begin..begin + length, begin + length + 2);
+            if let Some(limit) = exceeded_limit(bytes, &self.found, string.clone(), self.value_max_bytes) {
                 input.advance(begin);
-                self.state = State::Swallowing {
-                    missing: *missing - 1,
-                    bytes: length + 2,
-                    outcome: RespParseOutcome::TooLarge,
-                };
+                self.exceeded = limit;
+                self.start_discarding(missing - 1, length + 2, RespParseOutcome::TooLarge);
                 return None;
             }
-            let end = begin + length + 2;
-            if input.len() < end {
-                return Some(RespParseOutcome::NeedMore { bytes_min: end - input.len() });
+            if bytes.len() < end {
+                self.state = State::Strings { missing, at };
+                return Some(RespParseOutcome::NeedMore { bytes_min: end - bytes.len() });
             }
-            found.push(begin..begin + length);
-            *missing -= 1;
-            *at = end;
+            self.found.push(string);
+            (missing, at) = (missing - 1, end);
         }
-        let frame = input.split_to(*at).freeze();
-        let args = found.drain(..).map(|range| frame.slice(range)).collect();
-        if found.capacity() <= SPARE_RANGES_MAX {
-            self.spare_ranges = std::mem::take(found);
+        let frame = input.split_to(at).freeze();
+        let args = self.found.iter().map(|range| frame.slice(range.clone())).collect();
+        if self.found.capacity() > SPARE_RANGES_MAX {
+            self.found = Vec::new();
         }
         self.state = State::Start;
         Some(RespParseOutcome::Command(args))
+    }
+
+    /// Discards the next `bytes` of the input and `missing` further strings, and then returns `outcome`.
+    fn start_discarding(&mut self, missing: usize, bytes: usize, outcome: RespParseOutcome) {
+        (self.state, self.found) = (State::Swallowing { missing, bytes, outcome }, Vec::new());
     }
 
     fn discard_input(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
@@ -269,6 +275,7 @@ impl Parser {
 
 /// Checks the next string of a command, whose earlier strings are at `found`. The payload of `RESTORE` holds
 /// a whole collection, so it has its own limit.
+#[inline]
 fn exceeded_limit(
     input: &[u8],
     found: &[Range<usize>],
