@@ -104,9 +104,9 @@ pub mod topology;
 pub mod units;
 
 pub use command::{
-    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, Derivation, KeyTransfer,
-    NO_SAVES, NO_SWAP, REDIS_VERSION, Replies, Request, Scan, Subcommand, Subscription, command_docs,
-    command_info, command_list, find, find_whole, info_for_script, named, next_seed, request,
+    Access, BlockingCommand, COMMANDS, Call, CommandInfo, Complexity, ConnectionCommand, Derivation,
+    KeyTransfer, NO_SAVES, NO_SWAP, REDIS_VERSION, Replies, Request, Scan, Subcommand, Subscription,
+    command_docs, command_info, command_list, find, find_whole, info_for_script, named, next_seed, request,
     request_of_script, rows, slave, time, whole_name,
 };
 pub use cursor::Cursor;

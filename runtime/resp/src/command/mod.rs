@@ -198,12 +198,52 @@ pub struct Scan {
 /// Parses the words of a command, or returns Redis's error message. `seed` determines the result of commands
 /// that choose random elements.
 pub fn request(args: &[Bytes], seed: u64) -> Result<Request, ErrorMessage> {
-    let Some(name) = args.first() else { return Err("ERR unknown command".into()) };
-    let command = named(name).ok_or_else(|| unknown_command_error(args))?;
-    if !has_arity(command.arity, args) {
-        return Err(arity_error(command.name));
+    Call::of(args)?.request(seed)
+}
+
+/// The words of a known command or subcommand, with a valid number of arguments.
+pub struct Call<'a> {
+    row: &'static CommandInfo,
+    args: &'a [Bytes],
+    /// The number of words in the name.
+    name_words: usize,
+}
+
+impl<'a> Call<'a> {
+    /// Looks up the command, or returns Redis's error message.
+    #[inline]
+    pub fn of(args: &'a [Bytes]) -> Result<Call<'a>, ErrorMessage> {
+        let Some(name) = args.first() else { return Err("ERR unknown command".into()) };
+        let command = named(name).ok_or_else(|| unknown_command_error(args))?;
+        if !has_arity(command.arity, args) {
+            return Err(arity_error(command.name));
+        }
+        Call::of_command(command, args)
     }
-    run_parser(command, args, seed)
+
+    #[inline]
+    fn of_command(command: &'static CommandInfo, args: &'a [Bytes]) -> Result<Call<'a>, ErrorMessage> {
+        let Some(word) = args.get(1).filter(|_| !command.subcommands.is_empty()) else {
+            return Ok(Call { row: command, args, name_words: 1 });
+        };
+        let row = command.subcommand(word).ok_or_else(|| subcommands::unknown(command.name, word))?;
+        if has_arity(row.arity, args) {
+            Ok(Call { row, args, name_words: 2 })
+        } else {
+            Err(arity_error(row.name))
+        }
+    }
+
+    /// Returns the [`whole_name`].
+    pub fn name(&self) -> &'static str {
+        self.row.name
+    }
+
+    /// Parses the arguments, as [`request`] does.
+    #[inline]
+    pub fn request(&self, seed: u64) -> Result<Request, ErrorMessage> {
+        (self.row.parser)(&mut Args { name: self.row.name, all: self.args, at: self.name_words, seed })
+    }
 }
 
 /// Derives the seed for the next command, without a system call.
@@ -218,7 +258,7 @@ pub fn request_of_script(args: &[Bytes], seed: u64) -> Result<Request, ErrorMess
     if !has_arity(command.arity, args) {
         return Err("ERR Wrong number of args calling Redis command from script".into());
     }
-    run_parser(command, args, seed)
+    Call::of_command(command, args)?.request(seed)
 }
 
 /// Looks up a command by its name, ignoring case.
@@ -238,18 +278,6 @@ fn has_arity(arity: i32, args: &[Bytes]) -> bool {
         exact @ 0.. => args.len() == exact as usize,
         at_least => args.len() >= at_least.unsigned_abs() as usize,
     }
-}
-
-/// Runs the parser of a command whose arity was checked, or the parser of its subcommand.
-fn run_parser(command: &CommandInfo, all: &[Bytes], seed: u64) -> Parse {
-    let Some(word) = all.get(1).filter(|_| !command.subcommands.is_empty()) else {
-        return (command.parser)(&mut Args { name: command.name, all, at: 1, seed });
-    };
-    let subcommand = command.subcommand(word).ok_or_else(|| subcommands::unknown(command.name, word))?;
-    if !has_arity(subcommand.arity, all) {
-        return Err(arity_error(subcommand.name));
-    }
-    (subcommand.parser)(&mut Args { name: subcommand.name, all, at: 2, seed })
 }
 
 fn unknown_command_error(args: &[Bytes]) -> ErrorMessage {

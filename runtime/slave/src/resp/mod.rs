@@ -537,7 +537,7 @@ impl Resp {
         }
         if let Some(held) = self.held.take() {
             let (args, request) = *held;
-            return self.begin(args, request);
+            return self.begin(dkc_resp::whole_name(&args), args, request);
         }
         let parsed = self.parser.next(input);
         if !self.admission.is_admitted()
@@ -597,8 +597,12 @@ impl Resp {
     fn translate_command(&mut self, args: Vec<Bytes>) -> ParseOutcome<Resp> {
         self.service.statistics.count_command();
         self.seed = dkc_resp::next_seed(self.seed);
-        let parsed = dkc_resp::request(&args, self.seed).and_then(|request| self.check_transfer(request));
-        let request = match parsed {
+        let call = match dkc_resp::Call::of(&args) {
+            Ok(call) => call,
+            Err(reason) => return self.refuse(reason.into_owned()),
+        };
+        let name = call.name();
+        let request = match call.request(self.seed).and_then(|request| self.check_transfer(request)) {
             Ok(request) => request,
             Err(reason) => return self.refuse(reason.into_owned()),
         };
@@ -616,7 +620,7 @@ impl Resp {
         if !keys.is_empty() {
             self.track(keys);
         }
-        self.begin(args, request)
+        self.begin(name, args, request)
     }
 
     fn is_write(&self, request: &dkc_resp::Request) -> bool {
@@ -637,7 +641,12 @@ impl Resp {
         script.caller.function.as_deref().is_some_and(is_missing)
     }
 
-    fn begin(&mut self, args: Vec<Bytes>, mut request: dkc_resp::Request) -> ParseOutcome<Resp> {
+    fn begin(
+        &mut self,
+        name: &'static str,
+        args: Vec<Bytes>,
+        mut request: dkc_resp::Request,
+    ) -> ParseOutcome<Resp> {
         if let Some(progress) = self.resumed_wait.take()
             && let dkc_resp::Request::Blocking(blocking) = &mut request
         {
@@ -651,7 +660,6 @@ impl Resp {
         {
             return self.refuse("ERR on a pair with an upstream SORT takes no patterns");
         }
-        let name = dkc_resp::whole_name(&args);
         self.command = name;
         self.meter.count_call(name);
         self.count_crossing(&request);

@@ -109,7 +109,7 @@ impl Resp {
                 is_complete &= self.service.common.libraries.latest(&self.service).await.is_ok();
             }
             // The client already has the reply.
-            self.begin(words, request);
+            self.begin(dkc_resp::whole_name(&words), words, request);
         }
         if !is_complete || self.transaction.length() != Some(count) {
             self.transaction.mark_aborted();
