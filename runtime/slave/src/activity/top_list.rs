@@ -37,11 +37,18 @@ impl<R: Row> TopList<R> {
     /// Returns the row of the current period, which `new` creates if there is none.
     pub(crate) fn row(&mut self, id: u64, new: impl FnOnce() -> R) -> &mut R {
         if self.current.len() >= ROWS_MAX {
-            let mut rows: Vec<(u64, R)> = self.current.drain().collect();
-            rows.select_nth_unstable_by_key(ROWS_MAX / 2, |(_, row)| Reverse(row.weight()));
-            self.current.extend(rows.into_iter().take(ROWS_MAX / 2));
+            self.drop_lighter_half();
         }
         self.current.entry(id).or_insert_with(new)
+    }
+
+    #[cold]
+    fn drop_lighter_half(&mut self) {
+        let mut weights = Vec::from_iter(self.current.values().map(Row::weight));
+        let (_, &mut median, heavier) = weights.select_nth_unstable(ROWS_MAX / 2 - 1);
+        let mut tied = 0..heavier.iter().filter(|weight| **weight == median).count();
+        self.current
+            .retain(|_, row| row.weight() > median || row.weight() == median && tied.next().is_some());
     }
 
     /// Begins a new period. The current rows become the previous ones, and the older rows are dropped.
