@@ -190,8 +190,14 @@ impl Incarnation {
     }
 
     /// Returns why the state with this incarnation as its own cannot be read, if it has lost rows.
+    #[inline]
     pub(crate) fn loss(&self) -> Option<Loss> {
-        self.all.has_unreadable().then(|| self.all.inner.lock().unreadable.get(&self.number).cloned())?
+        if self.all.has_unreadable() { self.recorded_loss() } else { None }
+    }
+
+    #[cold]
+    fn recorded_loss(&self) -> Option<Loss> {
+        self.all.inner.lock().unreadable.get(&self.number).cloned()
     }
 
     /// Allows the claim to end when it is dropped. Call this once the catalog no longer names these rows.

@@ -19,7 +19,7 @@ use dkc_cluster::ring::SlotId;
 use dkc_kv::Capability;
 use dkc_platform::blocking::{LongRwLock, LongWriteGuard};
 use dkc_tablet::rows::{KIND_DATA, set_data_row};
-use dkc_tablet::{Changes, Rows};
+use dkc_tablet::{Changes, Origin, Rows};
 use parking_lot::RwLockReadGuard;
 
 use crate::engine::View;
@@ -437,11 +437,16 @@ impl TabletStore {
         &self,
         row: &[u8],
         before_engine: impl FnOnce() -> Result<(), StorageError>,
-    ) -> Result<Option<Bytes>, StorageError> {
+    ) -> Result<Option<(Bytes, Origin)>, StorageError> {
         self.inner.rows_visited.fetch_add(1, Ordering::Relaxed);
-        self.get_from_memory(row)?.or_else(|miss| {
+        let from_disk = |value: Option<Bytes>| value.map(|value| (value, Origin::Unknown));
+        let found = self.find_in_memory(row, |state, row| match state.memtable.find(row) {
+            Some(value) => Some(value.clone().map(|value| (value, Origin::ThisProcess))),
+            None => state.cache.get(row).map(from_disk),
+        });
+        found?.or_else(|miss| {
             before_engine()?;
-            self.get_from_engine(&miss)
+            self.get_from_engine(&miss).map(from_disk)
         })
     }
 
@@ -541,6 +546,7 @@ impl TabletStore {
         })
     }
 
+    #[inline]
     fn read(&self) -> RwLockReadGuard<'_, State> {
         self.inner.state.read()
     }
@@ -556,7 +562,7 @@ impl Rows for TabletStore {
     type Error = StorageError;
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.get_with(row, || Ok(()))
+        Ok(self.get_with(row, || Ok(()))?.map(|(value, _)| value))
     }
 
     /// Only the rows of recently written keys are loaded.

@@ -8,7 +8,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_platform::blocking::{SHORT, has_threads, leave_runtime};
-use dkc_tablet::Rows;
+use dkc_tablet::{Origin, Rows};
 
 use crate::{SYSTEM_KIND, StorageError, TabletStore};
 
@@ -79,6 +79,10 @@ impl Rows for TimedRows<'_> {
     }
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        Ok(self.get_with_origin(row)?.map(|(value, _)| value))
+    }
+
+    fn get_with_origin(&self, row: &[u8]) -> Result<Option<(Bytes, Origin)>, StorageError> {
         self.before_row()?;
         self.store.get_with(row, || self.before_engine())
     }

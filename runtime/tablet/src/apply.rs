@@ -22,6 +22,7 @@ use crate::budget::{ENTRY_FULL_BYTES, Meter, UNBUDGETED_ANSWERS_MAX_BYTES};
 use crate::head::{Head, garbage_row, slot_of_row};
 use crate::migrate::OldRule;
 use crate::overlay::{Content, Overlay};
+use crate::page_rows::InnerPages;
 use crate::rows::{
     KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, capability_row,
     conversion_row, encode_record, encode_sweep, expiry_row, marker_rows,
@@ -35,6 +36,7 @@ pub(crate) struct ApplyContext<'a, R: Rows> {
     pub tablet: &'a mut Tablet,
     pub rows: &'a R,
     pub changes: Overlay,
+    pub inner_pages: InnerPages,
     /// Measures the running command against its memory budget.
     pub meter: Meter,
     /// The size of the answers to the items so far.
@@ -46,8 +48,8 @@ pub(crate) struct ApplyContext<'a, R: Rows> {
 
 impl<'a, R: Rows> ApplyContext<'a, R> {
     pub(crate) fn new(tablet: &'a mut Tablet, rows: &'a R) -> Self {
-        let (changes, meter) = (Overlay::default(), Meter::unenforced());
-        ApplyContext { tablet, rows, changes, meter, answer_bytes: 0, expired_bytes: 0 }
+        let (changes, inner_pages, meter) = (Overlay::default(), InnerPages::default(), Meter::unenforced());
+        ApplyContext { tablet, rows, changes, inner_pages, meter, answer_bytes: 0, expired_bytes: 0 }
     }
 
     /// Returns a number that grows whenever a row is written, or a version is allocated as for a message.
@@ -520,7 +522,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     /// If the new head has already expired, the key is removed instead.
     pub(crate) fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: Head) {
         let is_other = |present: &Head| present.id != head.id;
-        if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
+        if key_row.present.as_ref().and_then(|present| present.head()).is_some_and(is_other) {
             self.abandon_elements(&key_row);
         }
         if self.expires_at_once(&key_row, header) {
@@ -636,7 +638,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Marks the element rows of the key's current value as garbage, which empty batches remove later.
     fn abandon_elements(&mut self, key_row: &KeyRow) {
-        if let Some(head) = key_row.present.as_ref().and_then(|present| present.head.as_ref()) {
+        if let Some(head) = key_row.present.as_ref().and_then(|present| present.head()) {
             self.add_garbage(key_row, head);
         }
     }

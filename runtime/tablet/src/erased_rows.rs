@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::codec::BadBytes;
 
-use crate::Rows;
+use crate::{Origin, Rows};
 
 /// The rows of any store.
 pub(crate) type AnyRows<'a> = dyn Rows<Error = RowError> + 'a;
@@ -64,6 +64,10 @@ impl<R: Rows> Rows for Adapter<'_, R> {
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, RowError> {
         self.rows.get(row).map_err(|error| self.store_error(error))
+    }
+
+    fn get_with_origin(&self, row: &[u8]) -> Result<Option<(Bytes, Origin)>, RowError> {
+        self.rows.get_with_origin(row).map_err(|error| self.store_error(error))
     }
 
     fn visit_row(&self, row: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), RowError> {

@@ -182,9 +182,9 @@ impl Head {
         self.bytes + self.contents.as_ref().map_or(0, |contents| contents.auxiliary_bytes)
     }
 
-    /// Updates the counts after an element was added, replaced or removed.
-    pub(crate) fn count(&mut self, name_bytes: usize, old: Option<&[u8]>, new: Option<&[u8]>) {
-        let bytes = |value: Option<&[u8]>| value.map_or(0, |value| (name_bytes + value.len()) as u64);
+    /// Updates the counts after an element was added, replaced or removed, given the lengths of its values.
+    pub(crate) fn count(&mut self, name_bytes: usize, old: Option<usize>, new: Option<usize>) {
+        let bytes = |value_bytes: Option<usize>| value_bytes.map_or(0, |bytes| (name_bytes + bytes) as u64);
         self.elements = self.elements + u64::from(new.is_some()) - u64::from(old.is_some());
         self.bytes = self.bytes + bytes(new) - bytes(old);
     }

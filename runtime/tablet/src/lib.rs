@@ -79,6 +79,7 @@ mod overlay;
 mod oversized_calls;
 mod own_rows;
 mod page;
+mod page_rows;
 mod paged_string;
 pub mod prefetch;
 mod read;
@@ -184,6 +185,15 @@ pub enum Outcome {
     NotPrimary(Mode),
 }
 
+/// Where the value of a row comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// An earlier batch has written the value, and it has stayed in memory since.
+    ThisProcess,
+    /// The value may have been on a disk.
+    Unknown,
+}
+
 /// Read access to a tablet's rows as they were before the batch. The storage implements it, and so does a
 /// `BTreeMap` for tests.
 pub trait Rows {
@@ -193,6 +203,11 @@ pub trait Rows {
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, Self::Error>;
     /// Visits the rows in key order, starting at `from`, until `visit` returns false.
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Self::Error>;
+
+    /// Like `get`, and tells whether the value needs validation.
+    fn get_with_origin(&self, row: &[u8]) -> Result<Option<(Bytes, Origin)>, Self::Error> {
+        Ok(self.get(row)?.map(|value| (value, Origin::Unknown)))
+    }
 
     /// Like `get`, but lends the value to `visit` if the row exists. `visit` must not use the store. A store
     /// overrides this method to save the allocation that sharing or copying a value needs.

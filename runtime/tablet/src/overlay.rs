@@ -17,7 +17,7 @@ mod order;
 mod tests;
 
 use std::collections::{BTreeMap, Bound};
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hasher};
 
 use bytes::Bytes;
 use dkc_base::mutant::Mutant;
@@ -47,6 +47,8 @@ pub(crate) struct Overlay {
     command: Option<RunningCommand>,
     /// The running command's changes to the rows of earlier commands, oldest first.
     undo: Vec<(usize, Undo)>,
+    /// The old bytes for each `Undo::Edit`, in the same order.
+    undo_bytes: Vec<u8>,
     writes: u64,
 }
 
@@ -89,44 +91,42 @@ impl Overlay {
         self.write(row, value.map_or(Content::Removed, Content::Encoded));
     }
 
-    /// Applies an edit to `page`, and writes the result to the row.
-    pub(crate) fn edit_page(&mut self, row: &[u8], mut page: Page, edit: &PageEdit<'_>) {
-        let hash = self.hasher.hash_one(row);
-        let position = self.position(hash, row);
-        if let Some(at) = position
-            && let changed = &mut self.rows[at]
-            && let Content::Page(own) = &mut changed.content
-            && own.shares_bytes_with(&page)
-            && !matches!(edit, PageEdit::Keep)
-            && let is_saved = self.command.is_none_or(|command| changed.saved_at > command.writes_before)
-            && let inverse =
-                (!is_saved && self.undo.len() < INVERSE_EDITS_MAX).then(|| own.inverse_of(edit)).flatten()
-            && (is_saved || inverse.is_some())
-        {
-            drop(page);
-            self.undo.extend(inverse.map(|inverse| (at, Undo::Edit(inverse))));
-            let old_bytes = own.bytes().len();
-            own.apply(edit);
-            return self.count_change(at, old_bytes);
+    /// Returns the page at a position from [`Overlay::find`].
+    #[inline]
+    pub(crate) fn page(&self, at: usize) -> &Page {
+        let Content::Page(page) = &self.rows[at].content else { unreachable!("the cursor is outdated") };
+        page
+    }
+
+    /// Edits the page at a position from [`Overlay::find`].
+    pub(crate) fn edit_page(&mut self, at: usize, edit: &PageEdit<'_>) {
+        let ChangedRow { content: Content::Page(page), saved_at, .. } = &mut self.rows[at] else {
+            unreachable!("the cursor is outdated")
+        };
+        if self.command.as_ref().is_some_and(|command| *saved_at <= command.writes_before) {
+            let has_room = self.undo.len() < INVERSE_EDITS_MAX;
+            let Some(inverse) = has_room.then(|| page.inverse_of(edit, &mut self.undo_bytes)).flatten()
+            else {
+                let copy = page.edited(edit);
+                return self.replace(at, Content::Page(copy));
+            };
+            self.undo.push((at, Undo::Edit(inverse)));
         }
+        let old_bytes = page.bytes().len();
         page.apply(edit);
-        self.write_at(row, hash, position, Content::Page(page));
+        let new_bytes = page.bytes().len();
+        self.count_change(at, old_bytes, new_bytes);
+    }
+
+    #[inline]
+    pub(crate) fn write_page(&mut self, row: impl AsRef<[u8]> + Into<Vec<u8>>, mut page: Page) {
+        page.share_if_large();
+        self.write(row, Content::Page(page));
     }
 
     pub(crate) fn write(&mut self, row: impl AsRef<[u8]> + Into<Vec<u8>>, content: Content) {
-        let hash = self.hasher.hash_one(row.as_ref());
-        let position = self.position(hash, row.as_ref());
-        self.write_at(row, hash, position, content);
-    }
-
-    fn write_at(
-        &mut self,
-        row: impl AsRef<[u8]> + Into<Vec<u8>>,
-        hash: u64,
-        position: Option<usize>,
-        content: Content,
-    ) {
-        let Some(at) = position else {
+        let hash = self.hash(row.as_ref());
+        let Some(at) = self.position(hash, row.as_ref()) else {
             self.writes += 1;
             let bytes = ROW_COST_BYTES + row.as_ref().len() + content.size_bytes();
             self.bytes += bytes;
@@ -138,8 +138,13 @@ impl Overlay {
         if Mutant::WriteCacheKeepsOldHead.is_active() && matches!(self.rows[at].content, Content::Head(_)) {
             return;
         }
+        self.replace(at, content);
+    }
+
+    fn replace(&mut self, at: usize, content: Content) {
+        let new_bytes = content.size_bytes();
         let old = std::mem::replace(&mut self.rows[at].content, content);
-        self.count_change(at, old.size_bytes());
+        self.count_change(at, old.size_bytes(), new_bytes);
         let saved_at = &mut self.rows[at].saved_at;
         if self.command.is_some_and(|command| *saved_at <= command.writes_before) {
             *saved_at = self.writes;
@@ -148,12 +153,11 @@ impl Overlay {
     }
 
     /// Updates the sizes after the content of a changed row has changed again.
-    #[inline]
-    fn count_change(&mut self, at: usize, old_bytes: usize) {
+    #[inline(always)]
+    fn count_change(&mut self, at: usize, old_bytes: usize, new_bytes: usize) {
         self.writes += 1;
         let changed = &mut self.rows[at];
-        let (new_bytes, written_at) =
-            (changed.content.size_bytes(), std::mem::replace(&mut changed.written_at, self.writes));
+        let written_at = std::mem::replace(&mut changed.written_at, self.writes);
         self.bytes = self.bytes + new_bytes - old_bytes;
         match &mut self.command {
             Some(command) if written_at > command.writes_before => {
@@ -164,18 +168,38 @@ impl Overlay {
         }
     }
 
-    #[inline]
+    /// Where this is inlined, the fixed length of a page's row saves the hasher its loop.
+    #[inline(always)]
+    fn hash(&self, row: &[u8]) -> u64 {
+        let mut hasher = self.hasher.build_hasher();
+        match row.split_first_chunk().map(|(start, rest)| (start, rest.as_array())) {
+            Some((start, Some(end))) => {
+                hasher.write_u128(u128::from_ne_bytes(*start));
+                hasher.write_u32(u32::from_ne_bytes(*end));
+            }
+            _ => hasher.write(row),
+        }
+        hasher.finish()
+    }
+
+    #[inline(always)]
     fn position(&self, hash: u64, row: &[u8]) -> Option<usize> {
         self.by_hash.find(hash, |at| self.rows[*at].row == row).copied()
     }
 
-    /// Returns the row's new content, or `None` if the batch has not changed the row.
-    #[inline]
-    pub(crate) fn get(&self, row: &[u8]) -> Option<&Content> {
+    /// Returns the row's position and new content, or `None` if the batch has not changed the row. The
+    /// position is valid until a rollback.
+    #[inline(always)]
+    pub(crate) fn find(&self, row: &[u8]) -> Option<(usize, &Content)> {
         if self.rows.is_empty() {
             return None;
         }
-        self.position(self.hasher.hash_one(row), row).map(|at| &self.rows[at].content)
+        self.position(self.hash(row), row).map(|at| (at, &self.rows[at].content))
+    }
+
+    /// Like `find`, without the position.
+    pub(crate) fn get(&self, row: &[u8]) -> Option<&Content> {
+        self.find(row).map(|(_, content)| content)
     }
 
     pub(crate) fn extend(&mut self, rows: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
@@ -236,6 +260,7 @@ impl Overlay {
     pub(crate) fn commit(&mut self) {
         self.command = None;
         self.undo.clear();
+        self.undo_bytes.clear();
     }
 
     pub(crate) fn roll_back(&mut self) {
@@ -243,7 +268,7 @@ impl Overlay {
         for (at, undo) in self.undo.drain(..).rev() {
             match (undo, &mut self.rows[at].content) {
                 (Undo::Restore(earlier), content) => *content = earlier,
-                (Undo::Edit(inverse), Content::Page(page)) => page.undo(&inverse),
+                (Undo::Edit(inverse), Content::Page(page)) => page.undo(inverse, &mut self.undo_bytes),
                 (Undo::Edit(_), _) => unreachable!("a later step has restored the page"),
             }
         }

@@ -11,8 +11,8 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::ring::SlotId;
 use dkc_kv::codec::BadBytes;
 
-use crate::Rows;
 use crate::rows::{KIND_DATA, KIND_EXPIRY, KIND_GARBAGE, prefix_end};
+use crate::{Origin, Rows};
 
 /// The offset of the slot in a row's key. Only expiry rows differ, because they sort by time first.
 const SLOT_OFFSET: usize = 1;
@@ -59,6 +59,10 @@ impl<E: From<BadBytes>> Rows for OwnRows<'_, E> {
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, E> {
         self.rows.get(row)
+    }
+
+    fn get_with_origin(&self, row: &[u8]) -> Result<Option<(Bytes, Origin)>, E> {
+        self.rows.get_with_origin(row)
     }
 
     fn visit_row(&self, row: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), E> {

@@ -5,12 +5,11 @@
 //! child  the value of an item above the leaves: u64 page number | u64 entries below it | u32 size of the page
 //! ```
 //!
-//! The ends are offsets into the data, so a page is searched without being decoded. Clones of a page share
-//! its bytes. An edit changes them in place if no other clone exists, and otherwise copies them.
+//! The ends are offsets into the data, so a page is searched without being decoded. A page either shares its
+//! bytes or owns them. An edit copies shared bytes once, and changes owned ones in place.
 
-use std::cmp::Ordering;
+use std::hint::black_box;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_kv::codec::BadBytes;
@@ -23,7 +22,9 @@ const SPARE_MAX_BYTES: usize = 64;
 /// The most room that an edited page reserves for later edits. A page frees its unused room once that exceeds
 /// twice this size, because budgets count only the page's length.
 const GROWTH_BYTES: usize = 512;
-/// The largest item that an [`InverseEdit`] keeps.
+/// Only a page with a large item is larger, and few edits of such a page could be made in place.
+const OWN_MAX_BYTES: usize = 4096;
+/// The most bytes that an [`InverseEdit`] keeps.
 const INVERSE_MAX_BYTES: usize = 512;
 
 /// A key and its value.
@@ -35,15 +36,24 @@ pub(crate) struct Page {
     length: usize,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 enum Buffer {
-    Stored(Bytes),
-    Edited(Arc<Vec<u8>>),
+    Shared(Bytes),
+    Own(Vec<u8>),
 }
 
-impl AsRef<[u8]> for Page {
-    fn as_ref(&self) -> &[u8] {
-        self.bytes()
+/// Owned bytes are copied, with room for a small edit.
+impl Clone for Buffer {
+    #[inline]
+    fn clone(&self) -> Buffer {
+        match self {
+            Buffer::Shared(bytes) => Buffer::Shared(bytes.clone()),
+            Buffer::Own(bytes) => {
+                let mut copy = Vec::with_capacity(bytes.len() + SPARE_MAX_BYTES);
+                copy.extend_from_slice(bytes);
+                Buffer::Own(copy)
+            }
+        }
     }
 }
 
@@ -60,18 +70,17 @@ impl Eq for Page {}
 pub(crate) enum PageEdit<'a> {
     /// Replaces a range of items.
     Splice(Range<usize>, &'a [Item<'a>]),
-    /// Replaces an inner page's reference to one child.
-    SetChild(usize, Child),
-    /// Leaves the page as it is.
-    Keep,
+    /// Overwrites a value, which starts at this offset in the page, with one of the same length.
+    Overwrite(usize, &'a [u8]),
 }
 
-/// Undoes an edit of one item.
+/// Undoes an edit of one item. The old bytes are at the end of the list that [`Page::inverse_of`] extends.
 #[derive(Debug)]
 pub(crate) enum InverseEdit {
-    /// Replaces the range by the item, which is its key and value in one buffer, and the length of its key.
-    Splice(Range<usize>, Option<(Vec<u8>, usize)>),
-    SetChild(usize, Child),
+    /// Replaces the range by the old item, if any. The numbers are the lengths of its key and value.
+    Splice(Range<usize>, Option<(usize, usize)>),
+    /// Restores this range of the page's bytes.
+    Overwrite(Range<usize>),
 }
 
 /// A parent page's reference to one child page.
@@ -85,6 +94,7 @@ pub(crate) struct Child {
 }
 
 impl Child {
+    #[inline]
     pub(crate) fn encode(self) -> [u8; CHILD_BYTES] {
         let mut out = [0; CHILD_BYTES];
         out[..8].copy_from_slice(&self.number.to_be_bytes());
@@ -104,6 +114,16 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(*bytes[at..].first_chunk().expect("`decode` has checked the offsets"))
 }
 
+/// Copies a value to an offset. Most are references to children, whose fixed size needs no call of `memcpy`.
+#[inline]
+fn overwrite(bytes: &mut [u8], at: usize, value: &[u8]) {
+    match (bytes[at..].first_chunk_mut::<CHILD_BYTES>(), value.as_array()) {
+        (Some(old), Some(new)) => *old = *new,
+        _ => bytes[at..][..value.len()].copy_from_slice(value),
+    }
+}
+
+#[inline]
 fn items_bytes(items: &[Item<'_>]) -> usize {
     items.iter().map(|(key, value)| key.len() + value.len()).sum()
 }
@@ -119,80 +139,76 @@ fn shift_ends(ends: &mut [u8], shift: usize) {
     }
 }
 
-/// Compares two keys eight bytes at a time. Most keys are so short that a call of `memcmp` takes longer.
-#[inline]
-pub(crate) fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
-    let common = left.len().min(right.len());
-    let ((left_words, left_rest), (right_words, right_rest)) =
-        (left[..common].as_chunks::<8>(), right[..common].as_chunks::<8>());
-    if let Some((left, right)) = left_words.iter().zip(right_words).find(|(left, right)| left != right) {
-        return u64::from_be_bytes(*left).cmp(&u64::from_be_bytes(*right));
-    }
-    let rest = match (left[..common].last_chunk::<8>(), right[..common].last_chunk::<8>()) {
-        (Some(left), Some(right)) => u64::from_be_bytes(*left).cmp(&u64::from_be_bytes(*right)),
-        _ => left_rest.iter().cmp(right_rest),
-    };
-    rest.then(left.len().cmp(&right.len()))
-}
-
 impl Page {
     pub(crate) fn new(level: u8, items: &[Item<'_>]) -> Page {
         if level == 0 && items.is_empty() {
-            return Page { buffer: Buffer::Stored(Bytes::from_static(&[0; HEADER_BYTES])), length: 0 };
+            return Page { buffer: Buffer::Shared(Bytes::from_static(&[0; HEADER_BYTES])), length: 0 };
         }
-        Page::of_buffer(vec![level, 0, 0, 0, 0], 0).splice(0..0, items)
+        Page { buffer: Buffer::Own(vec![level, 0, 0, 0, 0]), length: 0 }.splice(0..0, items)
     }
 
-    fn of_buffer(bytes: Vec<u8>, length: usize) -> Page {
-        Page { buffer: Buffer::Edited(Arc::new(bytes)), length }
-    }
-
-    /// Checks every offset, so that no other method can read outside the page.
+    /// Checks every offset, so that no other method can panic.
     pub(crate) fn decode(bytes: Bytes) -> Result<Page, BadBytes> {
-        let bad = |rule| BadBytes { what: "page", at: 0, rule };
-        if bytes.len() < HEADER_BYTES {
-            return Err(bad("ends too early"));
-        }
-        let (is_leaf, length) = (bytes[0] == 0, u32_at(&bytes, 1));
-        let split = bytes[HEADER_BYTES..].split_at_checked(length.saturating_mul(ENDS_BYTES));
-        let (ends, data) = split.ok_or(bad("ends too early"))?;
-        let mut end = 0;
-        for pair in ends.as_chunks::<ENDS_BYTES>().0 {
+        let page = Page::decode_trusted(bytes)?;
+        let (is_leaf, mut end) = (page.is_leaf(), 0);
+        for pair in page.ends_and_data().0 {
             let pair = u64::from_be_bytes(*pair);
             let (key_end, value_end) = (pair >> 32, pair & u64::from(u32::MAX));
             if key_end < end || value_end < key_end || !is_leaf && value_end - key_end != CHILD_BYTES as u64 {
-                return Err(bad("the offsets of an item are wrong"));
+                return Err(BadBytes { what: "page", at: 0, rule: "the offsets of an item are wrong" });
             }
             end = value_end;
         }
-        if end != data.len() as u64 || !is_leaf && length == 0 {
+        Ok(page)
+    }
+
+    /// Like `decode`, for bytes that this process has written. It checks only their length.
+    #[inline]
+    pub(crate) fn decode_trusted(bytes: Bytes) -> Result<Page, BadBytes> {
+        let bad = |rule| BadBytes { what: "page", at: 0, rule };
+        let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>().ok_or(bad("ends too early"))?;
+        let (is_leaf, length) = (header[0] == 0, u32_at(header, 1));
+        let split = rest.split_at_checked(length.saturating_mul(ENDS_BYTES));
+        let (ends, data) = split.ok_or(bad("ends too early"))?;
+        let end = ends.last_chunk().map_or(0, |end| u32::from_be_bytes(*end) as usize);
+        if end != data.len() || !is_leaf && length == 0 {
             return Err(bad("the items do not fill the page"));
         }
-        Ok(Page { buffer: Buffer::Stored(bytes), length })
+        Ok(Page { buffer: Buffer::Shared(bytes), length })
     }
 
     #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
         match &self.buffer {
-            Buffer::Stored(bytes) => bytes,
-            Buffer::Edited(bytes) => bytes,
+            Buffer::Shared(bytes) => bytes,
+            Buffer::Own(bytes) => bytes,
         }
     }
 
-    /// Returns the bytes without copying them. While they are in use, an edit copies the page.
-    pub(crate) fn shared_bytes(&self) -> Bytes {
+    /// Returns a part of the page's bytes, which keeps the page in memory if it shares them.
+    #[inline]
+    pub(crate) fn share(&self, part: &[u8]) -> Bytes {
         match &self.buffer {
-            Buffer::Stored(bytes) => bytes.clone(),
-            Buffer::Edited(_) => Bytes::from_owner(self.clone()),
+            Buffer::Shared(bytes) => bytes.slice_ref(part),
+            Buffer::Own(_) => Bytes::copy_from_slice(part),
+        }
+    }
+
+    /// Makes a large page share its bytes, so that no clone is expensive.
+    #[inline]
+    pub(crate) fn share_if_large(&mut self) {
+        if let Buffer::Own(bytes) = &mut self.buffer
+            && bytes.len() > OWN_MAX_BYTES
+        {
+            self.buffer = Buffer::Shared(std::mem::take(bytes).into());
         }
     }
 
     /// Returns the value of the page's row.
     pub(crate) fn into_bytes(self) -> Bytes {
         match self.buffer {
-            Buffer::Stored(bytes) => bytes,
-            Buffer::Edited(bytes) => {
-                let mut bytes = Arc::unwrap_or_clone(bytes);
+            Buffer::Shared(bytes) => bytes,
+            Buffer::Own(mut bytes) => {
                 if bytes.capacity() - bytes.len() > SPARE_MAX_BYTES {
                     bytes.shrink_to_fit();
                 }
@@ -201,7 +217,18 @@ impl Page {
         }
     }
 
+    /// Loads a small page into the processor's cache. These cache misses overlap, whereas a binary search
+    /// would wait for each in turn.
+    #[inline]
+    pub(crate) fn touch(&self) {
+        // Processors load two neighbouring lines of 64 bytes together.
+        for lines in self.bytes().as_chunks::<128>().0.iter().take(16) {
+            black_box(lines[127]);
+        }
+    }
+
     /// The height above the leaves.
+    #[inline]
     pub(crate) fn level(&self) -> u8 {
         self.bytes()[0]
     }
@@ -215,81 +242,90 @@ impl Page {
         self.length
     }
 
+    #[inline]
     fn data_at(&self) -> usize {
-        HEADER_BYTES + self.length * ENDS_BYTES
+        HEADER_BYTES.wrapping_add(self.length.wrapping_mul(ENDS_BYTES))
+    }
+
+    #[inline(always)]
+    fn ends_and_data(&self) -> (&[[u8; ENDS_BYTES]], &[u8]) {
+        let (header_and_ends, data) = self.bytes().split_at(self.data_at());
+        (header_and_ends[HEADER_BYTES..].as_chunks().0, data)
     }
 
     /// The offset of an item in the data.
-    #[inline]
+    #[inline(always)]
     fn start(&self, index: usize) -> usize {
-        if index == 0 { 0 } else { u32_at(self.bytes(), HEADER_BYTES + index * ENDS_BYTES - 4) }
+        index.checked_sub(1).map_or(0, |before| u32_at(&self.ends_and_data().0[before], 4))
     }
 
     #[inline]
     pub(crate) fn item(&self, index: usize) -> Item<'_> {
-        let (bytes, ends_at) = (self.bytes(), HEADER_BYTES + index * ENDS_BYTES);
-        let (data, key_end) = (&bytes[self.data_at()..], u32_at(bytes, ends_at));
-        (&data[self.start(index)..key_end], &data[key_end..u32_at(bytes, ends_at + 4)])
+        let (ends, data) = self.ends_and_data();
+        let (key_end, value_end) = (u32_at(&ends[index], 0), u32_at(&ends[index], 4));
+        (&data[self.start(index)..key_end], &data[key_end..value_end])
     }
 
-    /// Returns a function that finds the key of an item, for a search that needs no values.
+    /// Returns the data, and a function that finds the key of an item in it.
     #[inline(always)]
-    pub(crate) fn keys<'p>(&'p self) -> impl Fn(usize) -> &'p [u8] + Copy {
+    pub(crate) fn keys(&self) -> (&[u8], impl Fn(usize) -> Range<usize> + Copy) {
         let (header_and_ends, data) = self.bytes().split_at(self.data_at());
         // A key starts where the previous value ends. For item 0, that place has the header's last bytes.
         let bounds = header_and_ends[HEADER_BYTES - 4..].as_chunks::<ENDS_BYTES>().0;
-        move |index| {
+        (data, move |index: usize| {
             let bounds = u64::from_be_bytes(bounds[index]);
-            let start = if index == 0 { 0 } else { (bounds >> 32) as usize };
-            &data[start..bounds as u32 as usize]
-        }
+            (if index == 0 { 0 } else { (bounds >> 32) as usize })..bounds as u32 as usize
+        })
     }
 
     pub(crate) fn items(&self, range: Range<usize>) -> impl Iterator<Item = Item<'_>> {
-        range.map(|index| self.item(index))
+        let ((ends, data), mut start) = (self.ends_and_data(), self.start(range.start));
+        ends[range].iter().map(move |ends| {
+            let (key_end, value_end) = (u32_at(ends, 0), u32_at(ends, 4));
+            (&data[std::mem::replace(&mut start, value_end)..key_end], &data[key_end..value_end])
+        })
+    }
+
+    /// Returns the place of an item's value in the page's bytes.
+    #[inline(always)]
+    pub(crate) fn value_range(&self, index: usize) -> Range<usize> {
+        let ends = &self.ends_and_data().0[index];
+        self.data_at().wrapping_add(u32_at(ends, 0))..self.data_at().wrapping_add(u32_at(ends, 4))
     }
 
     /// Returns an item's value. A small value is copied, so that it does not keep its page in memory.
     pub(crate) fn value(&self, index: usize) -> Bytes {
-        let (_, value) = self.item(index);
-        if value.len() > self.bytes().len() / 2 {
-            self.shared_bytes().slice_ref(value)
-        } else {
-            Bytes::copy_from_slice(value)
-        }
+        let value = &self.bytes()[self.value_range(index)];
+        if value.len() > self.bytes().len() / 2 { self.share(value) } else { Bytes::copy_from_slice(value) }
     }
 
     #[inline]
     pub(crate) fn child(&self, index: usize) -> Child {
-        let (ends, data) = self.bytes()[HEADER_BYTES..].split_at(self.length * ENDS_BYTES);
-        let key_end = u32_at(&ends.as_chunks::<ENDS_BYTES>().0[index], 0);
-        let value: &[u8; CHILD_BYTES] = data[key_end..].first_chunk().expect("`decode` has checked the size");
+        self.child_at(self.value_range(index).start)
+    }
+
+    /// Like `child`, for the value at this offset.
+    #[inline(always)]
+    pub(crate) fn child_at(&self, at: usize) -> Child {
+        let value: &[u8; CHILD_BYTES] =
+            self.bytes()[at..].first_chunk().expect("`decode` has checked the size");
         Child { number: u64_at(value, 0), entries: u64_at(value, 8), bytes: u32_at(value, 16) }
     }
 
-    /// Returns the number of entries below each child of an inner page.
-    pub(crate) fn entries_of_children(&self) -> impl Iterator<Item = u64> {
-        let (ends, data) = self.bytes()[HEADER_BYTES..].split_at(self.length * ENDS_BYTES);
-        ends.as_chunks::<ENDS_BYTES>().0.iter().map(move |ends| u64_at(data, u32_at(ends, 0) + 8))
+    /// Returns a function that gives the number of entries below a child of an inner page.
+    #[inline(always)]
+    pub(crate) fn entries_of_child(&self) -> impl Fn(usize) -> u64 {
+        let (ends, data) = self.ends_and_data();
+        move |index| u64_at(data, u32_at(&ends[index], 0) + 8)
     }
 
     /// The number of entries in or below the items before this index.
     pub(crate) fn entries_before(&self, index: usize) -> u64 {
-        if self.is_leaf() { index as u64 } else { self.entries_of_children().take(index).sum() }
-    }
-
-    /// Returns the first index, starting at `low`, whose key fails the test. The keys that pass must come
-    /// first.
-    pub(crate) fn partition_point(&self, mut low: usize, passes: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut high, key) = (self.length, self.keys());
-        while low < high {
-            let middle = low.midpoint(high);
-            if passes(key(middle)) { low = middle + 1 } else { high = middle }
-        }
-        low
+        if self.is_leaf() { index as u64 } else { (0..index).map(self.entries_of_child()).sum() }
     }
 
     /// Returns the number of items and the size that the page would have after an edit.
+    #[inline]
     pub(crate) fn extent_after(&self, edit: &PageEdit<'_>) -> (usize, usize) {
         let PageEdit::Splice(range, new) = edit else { return (self.length, self.bytes().len()) };
         let removed = range.len() * ENDS_BYTES + self.start(range.end) - self.start(range.start);
@@ -297,89 +333,91 @@ impl Page {
         (self.length - range.len() + new.len(), self.bytes().len() - removed + added)
     }
 
+    #[inline]
     pub(crate) fn apply(&mut self, edit: &PageEdit<'_>) {
-        match edit {
-            PageEdit::Splice(range, new) => {
-                if self.splice_in_place(range.clone(), new).is_none() {
-                    *self = self.splice(range.clone(), new);
-                }
-            }
-            PageEdit::SetChild(index, child) => {
-                let end = self.data_at() + self.start(index + 1);
-                if self.own_bytes().is_none() {
-                    *self = Page::of_buffer(self.bytes().to_vec(), self.length);
-                }
-                let bytes = self.own_bytes().expect("the page is a new copy");
-                bytes[end - CHILD_BYTES..end].copy_from_slice(&child.encode());
-            }
-            PageEdit::Keep => {}
+        match (edit, &mut self.buffer) {
+            (_, Buffer::Shared(_)) => *self = self.edited(edit),
+            (PageEdit::Overwrite(at, value), Buffer::Own(bytes)) => overwrite(bytes, *at, value),
+            (PageEdit::Splice(range, new), Buffer::Own(_)) => self.splice_in_place(range.clone(), new),
         }
     }
 
-    /// Returns what undoes the edit, or `None` if keeping the whole page is about as cheap.
+    /// Returns a copy with the edit.
+    pub(crate) fn edited(&self, edit: &PageEdit<'_>) -> Page {
+        match edit {
+            PageEdit::Splice(range, new) => self.splice(range.clone(), new),
+            PageEdit::Overwrite(at, value) => {
+                let (before, rest) = self.bytes().split_at(*at);
+                let mut bytes = Vec::with_capacity(self.bytes().len());
+                for part in [before, value, &rest[value.len()..]] {
+                    bytes.extend_from_slice(part);
+                }
+                Page { buffer: Buffer::Own(bytes), length: self.length }
+            }
+        }
+    }
+
+    /// Returns what undoes the edit, and appends the bytes that it needs to `old_bytes`. Returns `None` if
+    /// keeping the whole page is about as cheap.
     #[inline]
-    pub(crate) fn inverse_of(&self, edit: &PageEdit<'_>) -> Option<InverseEdit> {
-        match edit {
-            PageEdit::Splice(range, new) => {
-                let (from, to) = (self.start(range.start), self.start(range.end));
-                (range.len() <= 1 && to - from <= INVERSE_MAX_BYTES).then(|| {
-                    let item = || {
-                        (self.bytes()[self.data_at()..][from..to].to_vec(), self.keys()(range.start).len())
-                    };
-                    InverseEdit::Splice(range.start..range.start + new.len(), (range.len() == 1).then(item))
-                })
+    pub(crate) fn inverse_of(&self, edit: &PageEdit<'_>, old_bytes: &mut Vec<u8>) -> Option<InverseEdit> {
+        let (inverse, old) = match edit {
+            PageEdit::Splice(range, new) if range.is_empty() => {
+                return Some(InverseEdit::Splice(range.start..range.start + new.len(), None));
             }
-            PageEdit::SetChild(index, _) => Some(InverseEdit::SetChild(*index, self.child(*index))),
-            PageEdit::Keep => None,
-        }
+            PageEdit::Splice(range, new) if range.len() == 1 => {
+                let (start, value) =
+                    (self.data_at() + self.start(range.start), self.value_range(range.start));
+                let lengths = (value.start - start, value.len());
+                (InverseEdit::Splice(range.start..range.start + new.len(), Some(lengths)), start..value.end)
+            }
+            PageEdit::Splice(..) => return None,
+            PageEdit::Overwrite(at, value) => {
+                (InverseEdit::Overwrite(*at..at + value.len()), *at..at + value.len())
+            }
+        };
+        (old.len() <= INVERSE_MAX_BYTES).then(|| {
+            old_bytes.extend_from_slice(&self.bytes()[old]);
+            inverse
+        })
     }
 
-    pub(crate) fn undo(&mut self, inverse: &InverseEdit) {
+    /// Undoes the last edit, and removes its bytes from `old_bytes`.
+    pub(crate) fn undo(&mut self, inverse: InverseEdit, old_bytes: &mut Vec<u8>) {
+        let mut take = |length: usize| old_bytes.split_off(old_bytes.len() - length);
         match inverse {
-            InverseEdit::Splice(range, item) => {
-                let item = item.as_ref().map(|(bytes, key_bytes)| bytes.split_at(*key_bytes));
-                self.apply(&PageEdit::Splice(range.clone(), item.as_slice()));
+            InverseEdit::Splice(range, None) => self.apply(&PageEdit::Splice(range, &[])),
+            InverseEdit::Splice(range, Some((key_bytes, value_bytes))) => {
+                self.apply(&PageEdit::Splice(range, &[take(key_bytes + value_bytes).split_at(key_bytes)]));
             }
-            InverseEdit::SetChild(index, child) => self.apply(&PageEdit::SetChild(*index, *child)),
+            InverseEdit::Overwrite(range) => {
+                self.apply(&PageEdit::Overwrite(range.start, &take(range.len())))
+            }
         }
     }
 
-    /// Returns whether both are clones of one page.
-    pub(crate) fn shares_bytes_with(&self, other: &Page) -> bool {
-        std::ptr::eq(self.bytes(), other.bytes())
-    }
-
-    /// Returns the bytes if no other clone shares them.
-    #[inline]
-    fn own_bytes(&mut self) -> Option<&mut Vec<u8>> {
-        if let Buffer::Edited(bytes) = &mut self.buffer { Arc::get_mut(bytes) } else { None }
-    }
-
-    /// Like `splice`, but changes this page. Returns `None`, and changes nothing, if its bytes are shared.
-    fn splice_in_place(&mut self, range: Range<usize>, new: &[Item<'_>]) -> Option<()> {
+    /// Like `splice`, but changes the bytes that this page owns.
+    fn splice_in_place(&mut self, range: Range<usize>, new: &[Item<'_>]) {
         let (from, to, old_data_at) = (self.start(range.start), self.start(range.end), self.data_at());
         let length = self.length - range.len() + new.len();
-        let bytes = self.own_bytes()?;
+        let Buffer::Own(bytes) = &mut self.buffer else { unreachable!("`apply` copies shared bytes") };
         let (end, data_at) = (from + items_bytes(new), HEADER_BYTES + length * ENDS_BYTES);
         // Two parts move: the later offsets together with the earlier data, and the later data.
         let new_ends_at = HEADER_BYTES + range.start * ENDS_BYTES;
         let later_ends_at = new_ends_at + new.len() * ENDS_BYTES;
-        let mut moves = [
-            (HEADER_BYTES + range.end * ENDS_BYTES..old_data_at + from, later_ends_at),
-            (old_data_at + to..bytes.len(), data_at + end),
-        ];
-        let new_bytes = data_at + end + moves[1].0.len();
-        if data_at >= old_data_at {
-            moves.reverse();
-        }
+        let (earlier, later) =
+            (HEADER_BYTES + range.end * ENDS_BYTES..old_data_at + from, old_data_at + to..bytes.len());
+        let new_bytes = data_at + end + later.len();
         if new_bytes > bytes.capacity() {
             bytes.reserve_exact(new_bytes - bytes.len() + GROWTH_BYTES.min(new_bytes / 2));
         }
         bytes.resize(new_bytes.max(bytes.len()), 0);
-        for (part, target) in moves {
-            if part.start != target {
-                bytes.copy_within(part, target);
-            }
+        if data_at < old_data_at {
+            bytes.copy_within(earlier.clone(), later_ends_at);
+        }
+        bytes.copy_within(later, data_at + end);
+        if data_at > old_data_at {
+            bytes.copy_within(earlier, later_ends_at);
         }
         bytes.truncate(new_bytes);
         if bytes.capacity() - new_bytes > 2 * GROWTH_BYTES {
@@ -397,7 +435,6 @@ impl Page {
             (*ends, start) = (((key_end as u64) << 32 | value_end as u64).to_be_bytes(), value_end);
         }
         self.length = length;
-        Some(())
     }
 
     /// Returns a copy in which `new` replaces a range of items.
@@ -405,7 +442,8 @@ impl Page {
         let (bytes, from, to) = (self.bytes(), self.start(range.start), self.start(range.end));
         let (data, length) = (&bytes[self.data_at()..], self.length - range.len() + new.len());
         let data_bytes = data.len() - (to - from) + items_bytes(new);
-        let mut out = Vec::with_capacity(HEADER_BYTES + length * ENDS_BYTES + data_bytes);
+        // With the spare room, a second small edit needs no new buffer.
+        let mut out = Vec::with_capacity(HEADER_BYTES + length * ENDS_BYTES + data_bytes + SPARE_MAX_BYTES);
         out.extend_from_slice(&bytes[..HEADER_BYTES + range.start * ENDS_BYTES]);
         out[1..HEADER_BYTES].copy_from_slice(&(length as u32).to_be_bytes());
         let mut end = from;
@@ -422,7 +460,7 @@ impl Page {
             out.extend_from_slice(value);
         }
         out.extend_from_slice(&data[to..]);
-        Page::of_buffer(out, length)
+        Page { buffer: Buffer::Own(out), length }
     }
 
     /// Returns the index that divides the bytes most evenly and leaves at least `least` items on each side.
@@ -449,19 +487,12 @@ mod tests {
         let (mut page, large) = (Page::new(0, &[(b"a", b"")]), vec![0; 1 << 20]);
         for (range, value) in [(0..1, &large[..]), (1..1, b"grows"), (0..1, b"shrinks")] {
             page.apply(&PageEdit::Splice(range, &[(b"a", value)]));
-            let bytes = page.own_bytes().unwrap();
+            let Buffer::Own(bytes) = &page.buffer else { panic!("an edited page owns its bytes") };
             assert!(bytes.capacity() - bytes.len() <= 2 * GROWTH_BYTES);
         }
     }
 
     proptest! {
-        #[test]
-        fn keys_compare_like_slices(left in keys(), right in keys(), end in keys()) {
-            prop_assert_eq!(compare_keys(&left, &right), left.cmp(&right));
-            let longer = [&left[..], &end].concat();
-            prop_assert_eq!(compare_keys(&left, &longer), left.cmp(&longer));
-        }
-
         #[test]
         fn the_shortcuts_of_an_inner_page_agree_with_the_general_methods(
             keys in proptest::collection::vec(keys(), 1..9),
@@ -470,10 +501,13 @@ mod tests {
             let old = old.encode();
             let page = Page::new(1, &Vec::from_iter(keys.iter().map(|key| (&key[..], &old[..]))));
             for (index, key) in keys.iter().enumerate() {
-                prop_assert_eq!(page.keys()(index), &key[..]);
-                let mut edited = page.clone();
-                edited.apply(&PageEdit::SetChild(index, new));
-                prop_assert_eq!(edited, page.splice(index..index + 1, &[(key, &new.encode())]));
+                let (data, range_of) = page.keys();
+                prop_assert_eq!(&data[range_of(index)], &key[..]);
+                let (mut edited, new) = (page.clone(), new.encode());
+                let edit = PageEdit::Overwrite(page.value_range(index).start, &new);
+                edited.apply(&edit);
+                prop_assert_eq!(&edited, &page.edited(&edit));
+                prop_assert_eq!(edited, page.splice(index..index + 1, &[(key, &new)]));
             }
         }
 
@@ -487,9 +521,10 @@ mod tests {
             let range = start.min(old.len())..(start + count).min(old.len());
             let mut want = old.clone();
             want.splice(range.clone(), new.clone());
-            let (mut alone, shared, edit) = (Page::new(0, &old), Page::new(0, &old), PageEdit::Splice(range.clone(), &new));
+            let (mut alone, edit) = (Page::new(0, &old), PageEdit::Splice(range.clone(), &new));
+            let shared = Page::decode(alone.clone().into_bytes()).unwrap();
             let (mut copy, extent) = (shared.clone(), shared.extent_after(&edit));
-            prop_assert!(alone.splice_in_place(range, &new).is_some());
+            alone.splice_in_place(range, &new);
             copy.apply(&edit);
             prop_assert_eq!(Vec::from_iter(shared.items(0..shared.length())), old);
             for page in [alone, copy] {

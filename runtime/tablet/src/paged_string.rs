@@ -49,7 +49,7 @@ impl Text {
     /// Returns the key's string, or `None` if the key is absent or holds a collection.
     pub(crate) fn from_row(key_row: &KeyRow) -> Option<Text> {
         let present = key_row.present()?;
-        match &present.head {
+        match present.head() {
             None => Some(Text::Row(present.record.value.clone())),
             Some(head) if head.is_string() => {
                 Some(Text::Paged { pages: Pages::new(key_row, head), length: head.bytes as usize })

@@ -152,6 +152,7 @@ pub(crate) fn data_prefix_bytes(namespace: &Namespace) -> usize {
     DATA_HEADER_BYTES + 1 + namespace.as_str().len()
 }
 
+#[inline]
 pub(crate) fn put_data_row(slot: SlotId, namespace: &Namespace, key: &[u8], out: &mut Vec<u8>) {
     let (namespace, [high, low]) = (namespace.as_str().as_bytes(), slot.0.to_be_bytes());
     out.extend_from_slice(&[KIND_DATA, high, low, namespace.len() as u8]); // NAME_MAX_BYTES is 48
@@ -218,22 +219,27 @@ impl RecordHeader {
 
     /// Appends the header without the format byte, which the caller writes first.
     pub fn encode(&self, out: &mut BytesMut) {
-        out.put_u32(self.flags);
-        out.put_u64(self.version);
-        out.put_u64(self.expires_at_ms.unwrap_or(0));
-        out.put_u64(self.recache.with_time(self.modified_at_ms));
+        out.put_slice(&self.encoded()[1..]);
+    }
+
+    #[inline]
+    fn encoded(&self) -> [u8; RECORD_HEADER_BYTES] {
+        let mut out = [FORMAT; _];
+        out[1..5].copy_from_slice(&self.flags.to_be_bytes());
+        out[5..13].copy_from_slice(&self.version.to_be_bytes());
+        out[13..21].copy_from_slice(&self.expires_at_ms.unwrap_or(0).to_be_bytes());
+        out[21..].copy_from_slice(&self.recache.with_time(self.modified_at_ms).to_be_bytes());
+        out
     }
 }
 
 /// Encodes a record. The value is passed in two pieces, so that a prepend copies it only once.
-pub(crate) fn encode_record(header: &RecordHeader, pieces: [&[u8]; 2]) -> Bytes {
-    let length = pieces[0].len() + pieces[1].len();
-    let mut out = BytesMut::with_capacity(RECORD_HEADER_BYTES + length);
-    out.put_u8(FORMAT);
-    header.encode(&mut out);
-    out.put_slice(pieces[0]);
-    out.put_slice(pieces[1]);
-    out.freeze()
+pub(crate) fn encode_record(header: &RecordHeader, [first, second]: [&[u8]; 2]) -> Bytes {
+    let mut out = Vec::with_capacity(RECORD_HEADER_BYTES + first.len() + second.len());
+    out.extend_from_slice(&header.encoded());
+    out.extend_from_slice(first);
+    out.extend_from_slice(second);
+    out.into()
 }
 
 /// Decodes a record, whose value is a slice of `bytes`. For a head row, the value is the encoded head.

@@ -1,5 +1,7 @@
 //! Reads a tablet's rows with the current batch's changes on top. Both reads and writes look up keys here.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dkc_kv::borrowed::RecordRef;
 use dkc_kv::codec::BadBytes;
@@ -30,8 +32,8 @@ pub(crate) struct ExistingRecord {
     pub record: Record,
     /// The length of a string that is stored in this row, even if `record` was found without its value.
     string_bytes: usize,
-    /// Present if the key holds a collection or a paged string.
-    pub head: Option<Head>,
+    /// The overlay shares it, which keeps a lookup cheap and this type small.
+    decoded: Option<Arc<DecodedHead>>,
     /// Whether the namespace's counts include the record. They include expired records, but not flushed ones.
     pub is_counted: bool,
     pub is_live: bool,
@@ -44,14 +46,20 @@ pub(crate) struct Liveness {
 }
 
 impl ExistingRecord {
+    /// Returns the head if the key holds a collection or a paged string.
+    #[inline]
+    pub(crate) fn head(&self) -> Option<&Head> {
+        self.decoded.as_ref().map(|decoded| &decoded.head)
+    }
+
     /// Returns the time of the record's expiry row.
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        self.record.expires_at_ms.into_iter().chain(self.head.as_ref().and_then(Head::fields_due_ms)).min()
+        self.record.expires_at_ms.into_iter().chain(self.head().and_then(Head::fields_due_ms)).min()
     }
 
     /// Returns the size of the value as the namespace counts it.
     pub(crate) fn value_bytes(&self) -> u64 {
-        self.head.as_ref().map_or(self.string_bytes as u64, Head::counted_bytes)
+        self.head().map_or(self.string_bytes as u64, Head::counted_bytes)
     }
 }
 
@@ -80,7 +88,7 @@ impl KeyRow {
 
     /// Returns the head of a live collection or paged string.
     pub(crate) fn any_head(&self) -> Option<&Head> {
-        self.present().and_then(|present| present.head.as_ref())
+        self.present().and_then(ExistingRecord::head)
     }
 }
 
@@ -130,7 +138,7 @@ impl<R: Rows> View<'_, R> {
     #[inline]
     fn decode_existing(&self, key: &Key, value: &Bytes) -> Result<ExistingRecord, BadBytes> {
         let mut record = decode_record(value)?;
-        let head = Head::of_row(value)?;
+        let head = Head::of_row(value)?.map(|head| DecodedHead::new(RecordHeader::of(&record), head));
         if head.is_some() {
             record.value.clear();
         }
@@ -139,10 +147,10 @@ impl<R: Rows> View<'_, R> {
     }
 
     #[inline]
-    fn existing_head(&self, key: &Key, decoded: &DecodedHead) -> ExistingRecord {
+    fn existing_head(&self, key: &Key, decoded: &Arc<DecodedHead>) -> ExistingRecord {
         let RecordHeader { flags, version, expires_at_ms, modified_at_ms, recache } = decoded.header;
         let record = Record { value: Bytes::new(), flags, version, expires_at_ms, modified_at_ms, recache };
-        self.existing_record(key, record, 0, Some(decoded.head.clone()))
+        self.existing_record(key, record, 0, Some(decoded.clone()))
     }
 
     #[inline]
@@ -151,10 +159,10 @@ impl<R: Rows> View<'_, R> {
         key: &Key,
         record: Record,
         string_bytes: usize,
-        head: Option<Head>,
+        decoded: Option<Arc<DecodedHead>>,
     ) -> ExistingRecord {
         let Liveness { is_counted, is_live } = self.liveness(key, record.version, record.expires_at_ms);
-        ExistingRecord { record, string_bytes, head, is_counted, is_live }
+        ExistingRecord { record, string_bytes, decoded, is_counted, is_live }
     }
 
     #[inline]

@@ -51,7 +51,9 @@ use dkc_services::wait_queues::WaitQueues;
 use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
 use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
 use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
-use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Outcome, Rows, Split, StorageLevel, Tablet, rows};
+use dkc_tablet::{
+    Batch, Capture, Changes, EntryTerms, Origin, Outcome, Rows, Split, StorageLevel, Tablet, rows,
+};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -137,9 +139,13 @@ impl Rows for EvaluationRows<'_> {
     }
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        Ok(self.get_with_origin(row)?.map(|(value, _)| value))
+    }
+
+    fn get_with_origin(&self, row: &[u8]) -> Result<Option<(Bytes, Origin)>, StorageError> {
         #[cfg(debug_assertions)]
         crate::injected::panic_at("panic-rehearsal", &String::from_utf8_lossy(row));
-        self.read(|store| store.get(row))
+        self.read(|store| store.get_with_origin(row))
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {

@@ -275,7 +275,7 @@ async fn rewritten_pages_are_read_from_the_cache_after_a_flush() {
         node.flush().await;
         for page in pages.clone() {
             let value = node.store.get_with(&row(KIND_ELEMENT, page), || panic!("page {page} is not cached"));
-            assert_eq!(value.unwrap().unwrap(), [round; 4096][..]);
+            assert_eq!(value.unwrap(), Some((vec![round; 4096].into(), dkc_tablet::Origin::Unknown)));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Defines the forms in which the overlay keeps the value of a row.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ pub(crate) enum Content {
     Encoded(Bytes),
     /// A page of a tree, which needs no validation.
     Page(Page),
-    Head(Box<DecodedHead>),
+    Head(Arc<DecodedHead>),
 }
 
 /// The data row of a collection or paged string.
@@ -26,14 +26,20 @@ pub(crate) struct DecodedHead {
 }
 
 impl DecodedHead {
+    #[inline]
+    pub(crate) fn new(header: RecordHeader, head: Head) -> Arc<DecodedHead> {
+        Arc::new(DecodedHead { header, head, encoded: OnceLock::new() })
+    }
+
     fn encoded(&self) -> &Bytes {
         self.encoded.get_or_init(|| self.head.encode(&self.header))
     }
 }
 
 impl Content {
-    pub(crate) fn of_head(header: &RecordHeader, head: Head) -> Content {
-        Content::Head(Box::new(DecodedHead { header: header.as_stored(), head, encoded: OnceLock::new() }))
+    pub(crate) fn of_head(header: &RecordHeader, mut head: Head) -> Content {
+        head.contents.iter_mut().for_each(|contents| contents.tree.root.share_if_large());
+        Content::Head(DecodedHead::new(header.as_stored(), head))
     }
 
     /// The size of the encoded value.
@@ -64,7 +70,7 @@ impl Content {
         match self {
             Content::Removed => None,
             Content::Encoded(value) => Some(value.clone()),
-            Content::Page(page) => Some(page.shared_bytes()),
+            Content::Page(page) => Some(page.share(page.bytes())),
             Content::Head(decoded) => Some(decoded.encoded().clone()),
         }
     }
@@ -75,8 +81,7 @@ impl Content {
             Content::Encoded(value) => Some(value),
             Content::Page(page) => Some(page.into_bytes()),
             Content::Head(decoded) => {
-                let DecodedHead { header, head, encoded } = *decoded;
-                Some(encoded.into_inner().unwrap_or_else(|| head.encode(&header)))
+                Some(decoded.encoded.get().cloned().unwrap_or_else(|| decoded.head.encode(&decoded.header)))
             }
         }
     }

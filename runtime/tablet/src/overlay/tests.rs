@@ -24,8 +24,15 @@ fn rows_from(overlay: &Overlay, from: &[u8]) -> Changes {
     rows.into_iter().collect()
 }
 
-fn page_in(overlay: &Overlay, row: &[u8]) -> Page {
-    if let Some(Content::Page(page)) = overlay.get(row) { page.clone() } else { Page::new(0, &[]) }
+fn page_in<'o>(overlay: &'o Overlay, row: &[u8]) -> &'o Page {
+    overlay.page(overlay.find(row).unwrap().0)
+}
+
+fn edit_row(overlay: &mut Overlay, row: &[u8], edit: &PageEdit<'_>) {
+    match overlay.find(row) {
+        Some((at, _)) => overlay.edit_page(at, edit),
+        None => overlay.write_page(row, Page::new(0, &[]).edited(edit)),
+    }
 }
 
 proptest! {
@@ -70,11 +77,18 @@ proptest! {
             // With ending 0, the edits belong to no command.
             [&mut edited, &mut written].into_iter().filter(|_| ending > 0).for_each(Overlay::begin);
             for (row, length, replaced) in edits {
-                let (page, item) = (page_in(&edited, &[row]), [(&[row][..], &[7; 9][..length])]);
+                let page = edited.find(&[row]).map_or(Page::new(0, &[]), |(at, _)| edited.page(at).clone());
+                let item = [(&[row][..], &[7; 9][..length])];
                 let start = page.length().min(length % 2);
                 let (range, new) = (start..page.length().min(start + replaced), &item[..length.min(1)]);
-                written.insert(vec![row], Some(page.splice(range.clone(), new).into_bytes()));
-                edited.edit_page(&[row], page, &PageEdit::Splice(range, new));
+                let edit = match page.items(range.clone()).collect::<Vec<_>>()[..] {
+                    [(_, old)] if old.len() == length => {
+                        PageEdit::Overwrite(page.value_range(start).start, &[8; 9][..length])
+                    }
+                    _ => PageEdit::Splice(range, new),
+                };
+                written.insert(vec![row], Some(page.edited(&edit).into_bytes()));
+                edit_row(&mut edited, &[row], &edit);
                 let [ours, theirs] = [&edited, &written].map(|it| (it.pending_bytes(), it.committed_bytes(), it.writes()));
                 prop_assert_eq!(ours, theirs);
             }
@@ -88,12 +102,12 @@ proptest! {
 #[test]
 fn a_command_copies_the_page_of_an_earlier_one_only_after_many_edits() {
     let mut overlay = Overlay::default();
-    overlay.edit_page(b"row", Page::new(0, &[(b"key", b"0")]), &PageEdit::Keep);
+    overlay.write_page(b"row", Page::new(0, &[(b"key", b"0")]));
     let address = |overlay: &Overlay| page_in(overlay, b"row").bytes().as_ptr();
     let before = address(&overlay);
     overlay.begin();
     let mut edit = |value: &[u8]| {
-        overlay.edit_page(b"row", page_in(&overlay, b"row"), &PageEdit::Splice(0..1, &[(b"key", value)]));
+        edit_row(&mut overlay, b"row", &PageEdit::Splice(0..1, &[(b"key", value)]));
         address(&overlay)
     };
     assert!((0..INVERSE_EDITS_MAX).all(|_| edit(b"1") == before));
@@ -108,12 +122,16 @@ fn a_command_copies_the_page_of_an_earlier_one_only_after_many_edits() {
 fn a_rollback_undoes_edits_of_children_and_a_later_removal() {
     let child = |entries| Child { number: 7, entries, bytes: 100 };
     let (mut overlay, page) = (Overlay::default(), Page::new(1, &[(b"", &child(1).encode())]));
-    overlay.edit_page(b"row", page.splice(0..0, &[]), &PageEdit::Keep);
+    overlay.write_page(b"row", page.clone());
     overlay.begin();
     for entries in [2, 3] {
-        overlay.edit_page(b"row", page_in(&overlay, b"row"), &PageEdit::SetChild(0, child(entries)));
+        edit_row(
+            &mut overlay,
+            b"row",
+            &PageEdit::Overwrite(page.value_range(0).start, &child(entries).encode()),
+        );
     }
     overlay.insert(b"row".to_vec(), None);
     overlay.roll_back();
-    assert_eq!(page_in(&overlay, b"row"), page);
+    assert_eq!(page_in(&overlay, b"row"), &page);
 }

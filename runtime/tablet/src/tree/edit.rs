@@ -5,9 +5,8 @@
 
 use std::ops::Range;
 
-use dkc_kv::codec::BadBytes;
-
-use super::{CUT, Cursor, Tree, read_child};
+use super::cursor::Step;
+use super::{CUT, Cursor, HeldPage, PageStore, Tree, read_child};
 use crate::page::{Child, Item, Page, PageEdit};
 
 /// A page larger than this is split if it has enough items. A large value therefore gets a page of its own.
@@ -21,148 +20,191 @@ const MERGED_MAX_BYTES: usize = PAGE_MAX_BYTES * 3 / 4;
 /// The length at which [`Tree::put_apart`] cuts a separator.
 pub(super) const CUT_SEPARATOR_BYTES: usize = 256;
 
-/// The pages of one tree below its root.
-pub(crate) trait PageStore {
-    type Error: From<BadBytes>;
-
-    fn read(&self, number: u64) -> Result<Option<Page>, Self::Error>;
-
-    /// Stores `page` after an edit. `page` is new, with [`PageEdit::Keep`], or else the page that `read`
-    /// returns, so that the store may edit its own clone instead.
-    fn write(&mut self, number: u64, page: Page, edit: &PageEdit<'_>);
-
-    fn remove(&mut self, number: u64);
-}
-
 /// A page, and the key under which its parent lists it.
 type Piece = (Vec<u8>, Page);
+
+/// Returns whether a child must be split, merged or dropped once it has this length and size.
+#[inline]
+fn needs_rebalancing(old: &Child, (length, bytes): (usize, usize)) -> bool {
+    bytes > PAGE_MAX_BYTES || bytes < PAGE_MIN_BYTES.min(old.bytes) || length == 0
+}
+
+/// Returns the parent with these children in place of a range of its own.
+fn with_children(parent: &Page, range: Range<usize>, children: &[(Vec<u8>, Child)]) -> Page {
+    let values = Vec::from_iter(children.iter().map(|(_, child)| child.encode()));
+    parent.splice(
+        range,
+        &Vec::from_iter(children.iter().zip(&values).map(|((key, _), value)| (&key[..], &value[..]))),
+    )
+}
 
 impl Tree {
     /// Replaces the value at the cursor, or adds the entry if there is none. A list's elements have no key.
     pub(crate) fn put<S: PageStore>(
         &mut self,
         store: &mut S,
-        cursor: Cursor,
+        cursor: &Cursor,
         (key, value): Item<'_>,
     ) -> Result<(), S::Error> {
-        if cursor.value() == Some(value) { Ok(()) } else { self.replace(store, cursor, &[(key, value)]) }
+        let (Cursor { path, index, .. }, item) = (cursor, [(key, value)]);
+        let (edit, growth) = match &cursor.value {
+            None => (PageEdit::Splice(*index..*index, &item), 1),
+            Some(old) if old.len() != value.len() => (PageEdit::Splice(*index..index + 1, &item), 0),
+            Some(_) if self.value_at(cursor, |position| store.changed(position)) == Some(value) => {
+                return Ok(());
+            }
+            Some(old) => (PageEdit::Overwrite(old.start, value), 0),
+        };
+        self.edit_page(store, path, &edit, growth)
     }
 
     /// Like `put`, but leaves a large neighbour's page unchanged, and cuts a long separator between the two.
     pub(crate) fn put_apart<S: PageStore>(
         &mut self,
         store: &mut S,
-        cursor: Cursor,
+        cursor: &Cursor,
         (key, value): Item<'_>,
     ) -> Result<(), S::Error> {
-        if cursor.is_found || cursor.leaf.length() != 1 || cursor.leaf.bytes().len() <= SINGLE_ROW_MAX_BYTES {
+        let leaf = self.page_at(&cursor.path, |position| store.changed(position));
+        if cursor.value.is_some() || leaf.length() != 1 || leaf.bytes().len() <= SINGLE_ROW_MAX_BYTES {
             return self.put(store, cursor, (key, value));
         }
-        let Cursor { mut parents, leaf, index: place, .. } = cursor;
-        let (new, old_key) = (Page::new(0, &[(key, value)]), leaf.item(0).0);
-        let separator = if place == 0 { separator(key, old_key) } else { separator(old_key, key) };
+        let (new, old_key, is_first) = (Page::new(0, &[(key, value)]), leaf.item(0).0, cursor.index == 0);
+        let separator = if is_first { separator(key, old_key) } else { separator(old_key, key) };
         let mut cut = separator[..separator.len().min(CUT_SEPARATOR_BYTES)].to_vec();
         if cut.len() < separator.len() {
             cut[0] |= CUT;
         }
-        let (parent, index) = parents.pop().unwrap_or_else(|| {
-            (self.replace_children(store, &Page::new(1, &[]), 0..0, vec![(Vec::new(), leaf.clone())]), 0)
-        });
+        let (parent, index, above) = match cursor.path.split_last() {
+            Some((step, above)) => {
+                (self.page_at(above, |position| store.changed(position)).clone(), step.index, above)
+            }
+            None => (self.parent_of(store, vec![(Vec::new(), self.root.clone())]), 0, &[][..]),
+        };
         let (old_key, old_child) = parent.item(index);
         let new_child = Child { number: self.next_page, entries: 1, bytes: new.bytes().len() }.encode();
-        store.write(self.next_page, new, &PageEdit::Keep);
+        store.write(self.next_page, new);
         self.next_page += 1;
-        let [left, right] =
-            if place == 0 { [&new_child[..], old_child] } else { [old_child, &new_child[..]] };
-        let page = parent.splice(index..index + 1, &[(old_key, left), (&cut, right)]);
-        self.edit_upwards(store, parents, (page, PageEdit::Keep), 1)
+        let [left, right] = if is_first { [&new_child[..], old_child] } else { [old_child, &new_child[..]] };
+        self.replace_page(store, above, parent.splice(index..index + 1, &[(old_key, left), (&cut, right)]), 1)
     }
 
     /// Removes the entry at the cursor, if there is one.
-    pub(crate) fn remove<S: PageStore>(&mut self, store: &mut S, cursor: Cursor) -> Result<(), S::Error> {
-        if cursor.is_found { self.replace(store, cursor, &[]) } else { Ok(()) }
+    pub(crate) fn remove<S: PageStore>(&mut self, store: &mut S, cursor: &Cursor) -> Result<(), S::Error> {
+        let edit = PageEdit::Splice(cursor.index..cursor.index + 1, &[]);
+        if cursor.value.is_some() { self.edit_page(store, &cursor.path, &edit, -1) } else { Ok(()) }
     }
 
-    /// Puts `new` at the cursor, in place of the entry that was found there.
-    fn replace<S: PageStore>(
+    /// Edits the page at the end of a path, whose entries grow by `growth`, and adjusts the pages above it.
+    fn edit_page<S: PageStore>(
         &mut self,
         store: &mut S,
-        Cursor { parents, leaf, index, is_found }: Cursor,
-        new: &[Item<'_>],
-    ) -> Result<(), S::Error> {
-        let edit = PageEdit::Splice(index..index + usize::from(is_found), new);
-        self.edit_upwards(store, parents, (leaf, edit), new.len() as i64 - i64::from(is_found))
-    }
-
-    /// Applies an edit that changes a page's number of entries by `growth`, and adjusts the pages above it.
-    fn edit_upwards<S: PageStore>(
-        &mut self,
-        store: &mut S,
-        parents: Vec<(Page, usize)>,
-        (mut page, mut edit): (Page, PageEdit<'_>),
+        path: &[Step],
+        edit: &PageEdit<'_>,
         growth: i64,
     ) -> Result<(), S::Error> {
-        for (parent, index) in parents.into_iter().rev() {
-            let (old, (length, bytes)) = (parent.child(index), page.extent_after(&edit));
-            let is_small = bytes < PAGE_MIN_BYTES && bytes < old.bytes;
-            if bytes > PAGE_MAX_BYTES || is_small || length == 0 {
-                page.apply(&edit);
-                let (range, pieces) = rebalance(store, &parent, index, page)?;
-                (page, edit) = (self.replace_children(store, &parent, range, pieces), PageEdit::Keep);
-                continue;
+        let Some((step, above)) = path.split_last() else {
+            self.root.apply(edit);
+            return self.fit_root(store);
+        };
+        let page = self.page_at(path, |position| store.changed(position));
+        let (length, bytes) = page.extent_after(edit);
+        match step.page {
+            HeldPage::Changed(position) if !needs_rebalancing(&step.child, (length, bytes)) => {
+                store.edit(position, edit);
+                self.update_parent(store, step, above, bytes, growth)
             }
-            store.write(old.number, page, &edit);
-            let new = Child { entries: old.entries.saturating_add_signed(growth), bytes, ..old };
-            if new == old {
-                return Ok(());
+            _ => {
+                let page = page.edited(edit);
+                self.replace_page(store, path, page, growth)
             }
-            (page, edit) = (parent, PageEdit::SetChild(index, new));
         }
-        // The assignment drops the tree's other clone of the root, so the edit may need no copy.
-        self.root = page;
-        self.root.apply(&edit);
-        self.fit_root(store)
     }
 
-    /// Returns the parent with these pages in place of a range of its children, whose numbers they reuse.
-    fn replace_children(
+    /// Like `edit_page`, with the page's new content.
+    fn replace_page<S: PageStore>(
+        &mut self,
+        store: &mut S,
+        path: &[Step],
+        page: Page,
+        growth: i64,
+    ) -> Result<(), S::Error> {
+        let Some((step, above)) = path.split_last() else {
+            self.root = page;
+            return self.fit_root(store);
+        };
+        let bytes = page.bytes().len();
+        if !needs_rebalancing(&step.child, (page.length(), bytes)) {
+            store.write(step.child.number, page);
+            return self.update_parent(store, step, above, bytes, growth);
+        }
+        let parent = self.page_at(above, |position| store.changed(position));
+        let (range, pieces) = rebalance(store, parent, step.index, page)?;
+        let numbers = Vec::from_iter(range.clone().map(|index| parent.child(index).number));
+        let children = self.write_children(store, numbers, pieces);
+        let parent = with_children(self.page_at(above, |position| store.changed(position)), range, &children);
+        self.replace_page(store, above, parent, growth)
+    }
+
+    /// Records a child's new size and number of entries in the page at the end of `above`.
+    #[inline]
+    fn update_parent<S: PageStore>(
+        &mut self,
+        store: &mut S,
+        Step { child, child_at, .. }: &Step,
+        above: &[Step],
+        bytes: usize,
+        growth: i64,
+    ) -> Result<(), S::Error> {
+        let new = Child { entries: child.entries.saturating_add_signed(growth), bytes, ..*child };
+        if new == *child {
+            Ok(())
+        } else {
+            self.edit_page(store, above, &PageEdit::Overwrite(*child_at, &new.encode()), growth)
+        }
+    }
+
+    /// Writes pages in place of those with these numbers, which they reuse.
+    fn write_children(
         &mut self,
         store: &mut impl PageStore,
-        parent: &Page,
-        range: Range<usize>,
+        numbers: Vec<u64>,
         pieces: Vec<Piece>,
-    ) -> Page {
-        let mut numbers = range.clone().map(|index| parent.child(index).number);
-        let mut children = Vec::with_capacity(pieces.len());
+    ) -> Vec<(Vec<u8>, Child)> {
+        let (mut numbers, mut children) = (numbers.into_iter(), Vec::with_capacity(pieces.len()));
         for (key, page) in pieces {
             let number = numbers.next().unwrap_or_else(|| {
                 self.next_page += 1;
                 self.next_page - 1
             });
-            let child =
-                Child { number, entries: page.entries_before(page.length()), bytes: page.bytes().len() };
-            children.push((key, child.encode()));
-            store.write(number, page, &PageEdit::Keep);
+            children.push((
+                key,
+                Child { number, entries: page.entries_before(page.length()), bytes: page.bytes().len() },
+            ));
+            store.write(number, page);
         }
         numbers.for_each(|number| store.remove(number));
-        let items: Vec<Item<'_>> = children.iter().map(|(key, child)| (&key[..], &child[..])).collect();
-        parent.splice(range, &items)
+        children
+    }
+
+    /// Writes the pieces of the root as new pages, and returns their parent.
+    fn parent_of(&mut self, store: &mut impl PageStore, pieces: Vec<Piece>) -> Page {
+        let children = self.write_children(store, Vec::new(), pieces);
+        with_children(&Page::new(self.root.level() + 1, &[]), 0..0, &children)
     }
 
     /// Adds a level above a root that is too large, and removes levels that have a single child.
     fn fit_root<S: PageStore>(&mut self, store: &mut S) -> Result<(), S::Error> {
         while !self.root.is_leaf() && self.root.length() == 1 {
             let number = self.root.child(0).number;
-            self.root = read_child(&|number| store.read(number), &self.root, 0)?;
+            self.root = read_child(&|number| store.read(number), &self.root, 0)?.into_owned();
             store.remove(number);
         }
         let max_bytes = if self.root.is_leaf() { SINGLE_ROW_MAX_BYTES } else { PAGE_MAX_BYTES };
         if self.root.length() == 0 {
             self.root = Page::new(0, &[]);
         } else if self.root.bytes().len() > max_bytes && middle(&self.root).is_some() {
-            let (parent, pieces) =
-                (Page::new(self.root.level() + 1, &[]), split((Vec::new(), self.root.clone())));
-            self.root = self.replace_children(store, &parent, 0..0, pieces);
+            self.root = self.parent_of(store, split((Vec::new(), self.root.clone())));
         }
         Ok(())
     }
@@ -176,7 +218,7 @@ fn rebalance<S: PageStore>(
     index: usize,
     page: Page,
 ) -> Result<(Range<usize>, Vec<Piece>), S::Error> {
-    let key = parent.keys();
+    let key = |index| parent.item(index).0;
     if page.length() == 0 {
         return Ok((index..index + 1, Vec::new()));
     }
@@ -188,7 +230,7 @@ fn rebalance<S: PageStore>(
     };
     let neighbour = read_child(&|number| store.read(number), parent, other)?;
     let (first, left, right) =
-        if other < index { (other, &neighbour, &page) } else { (index, &page, &neighbour) };
+        if other < index { (other, &*neighbour, &page) } else { (index, &page, &*neighbour) };
     let mut items: Vec<Item<'_>> = right.items(0..right.length()).collect();
     if let Some((separator, _)) = items.first_mut().filter(|_| !right.is_leaf()) {
         *separator = key(first + 1);

@@ -17,7 +17,9 @@
 //!
 //! *Invariant (R1):* the same edits produce the same pages on every replica.
 
+mod cursor;
 mod edit;
+mod search;
 #[cfg(test)]
 mod tests;
 
@@ -26,14 +28,19 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use dkc_kv::codec::BadBytes;
 
-use crate::page::{Item, Page, compare_keys};
-pub(crate) use edit::PageStore;
+use crate::page::{Item, Page};
+pub(crate) use cursor::{Cursor, HeldPage, PageStore};
+pub(crate) use search::Target;
+use search::{Ranks, Search};
 
 /// This bit is set in the first byte of a cut separator. The first byte of a key, its mark, never has it.
 const CUT: u8 = 0x80;
 
+const MISSING_PAGE: BadBytes = BadBytes { what: "page", at: 0, rule: "its row is missing" };
+const WRONG_LEVEL: BadBytes = BadBytes { what: "page", at: 0, rule: "its level is wrong" };
+
 /// Reads a page by its number.
-pub(crate) type ReadPage<'a, E> = &'a dyn Fn(u64) -> Result<Option<Page>, E>;
+pub(crate) type ReadPage<'a, 'p, E> = &'a dyn Fn(u64) -> Result<Option<Cow<'p, Page>>, E>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tree {
@@ -42,118 +49,14 @@ pub(crate) struct Tree {
     pub next_page: u64,
 }
 
-/// A position in a tree.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Target<'a> {
-    Key(&'a [u8]),
-    /// The entry's index in the tree, counted from 0.
-    Rank(u64),
-}
-
-impl Target<'_> {
-    /// Returns the index of the child that holds the target. `base` is the rank of the page's first entry.
-    fn child_in<E: From<BadBytes>>(
-        self,
-        read: ReadPage<'_, E>,
-        page: &Page,
-        mut base: u64,
-    ) -> Result<usize, E> {
-        Ok(match self {
-            Target::Key(key) => {
-                let (mut low, mut high, separators) = (1, page.length(), page.keys());
-                while low < high {
-                    let middle = low.midpoint(high);
-                    let is_in_or_after = match separators(middle) {
-                        [mark, ..] if mark & CUT != 0 => is_in_or_after_cut(read, page, middle, key)?,
-                        separator => compare_keys(separator, key).is_le(),
-                    };
-                    if is_in_or_after { low = middle + 1 } else { high = middle }
-                }
-                low - 1
-            }
-            Target::Rank(rank) => {
-                let holds = |entries: u64| {
-                    base += entries;
-                    rank < base
-                };
-                page.entries_of_children().position(holds).unwrap_or(page.length() - 1)
-            }
-        })
-    }
-
-    /// Returns the rank of a child's first entry, or 0 for a search by key, which does not need it.
-    fn first_rank_of_child(self, page: &Page, base: u64, child: usize) -> u64 {
-        match self {
-            Target::Key(_) => 0,
-            Target::Rank(_) => base + page.entries_before(child),
-        }
-    }
-
-    /// Returns the index in a leaf at which the target is or would be, and whether it exists.
-    fn index_in(self, leaf: &Page, base: u64) -> (usize, bool) {
-        match self {
-            Target::Key(key) => {
-                let index = leaf.partition_point(0, |other| compare_keys(other, key).is_lt());
-                (index, index < leaf.length() && leaf.keys()(index) == key)
-            }
-            Target::Rank(rank) => {
-                let index = rank.saturating_sub(base).min(leaf.length() as u64) as usize;
-                (index, index < leaf.length())
-            }
-        }
-    }
-}
-
-/// The path from the root to a position in a leaf. It is valid until the tree is edited.
-pub(crate) struct Cursor {
-    /// The pages above the leaf, each with the index of the child that was followed.
-    parents: Vec<(Page, usize)>,
-    leaf: Page,
+#[inline]
+fn read_child<'p, E: From<BadBytes>>(
+    read: ReadPage<'_, 'p, E>,
+    parent: &Page,
     index: usize,
-    is_found: bool,
-}
-
-impl Cursor {
-    /// Returns the value of the entry at this position, if there is one.
-    pub(crate) fn value(&self) -> Option<&[u8]> {
-        self.is_found.then(|| self.leaf.item(self.index).1)
-    }
-
-    /// Like `value`, for a caller that keeps it beyond an edit.
-    pub(crate) fn owned_value(&self) -> Option<Bytes> {
-        self.is_found.then(|| self.leaf.value(self.index))
-    }
-
-    /// Returns the position just before this entry, at which a list inserts an element.
-    pub(crate) fn before(self) -> Cursor {
-        Cursor { is_found: false, ..self }
-    }
-}
-
-fn read_child<E: From<BadBytes>>(read: ReadPage<'_, E>, parent: &Page, index: usize) -> Result<Page, E> {
-    let bad = |rule| BadBytes { what: "page", at: 0, rule };
-    let page = read(parent.child(index).number)?.ok_or(bad("its row is missing"))?;
-    if page.level() == parent.level() - 1 { Ok(page) } else { Err(bad("its level is wrong").into()) }
-}
-
-/// Returns whether a key belongs to this child of an inner page or to a later one, if its separator is cut.
-#[cold]
-fn is_in_or_after_cut<E: From<BadBytes>>(
-    read: ReadPage<'_, E>,
-    page: &Page,
-    index: usize,
-    key: &[u8],
-) -> Result<bool, E> {
-    let mut start = page.keys()(index).to_vec();
-    start[0] &= !CUT;
-    if !key.starts_with(&start) {
-        return Ok(start[..] < *key);
-    }
-    let mut first = read_child(read, page, index)?;
-    while !first.is_leaf() {
-        first = read_child(read, &first, 0)?;
-    }
-    Ok(first.length() > 0 && first.item(0).0 <= key)
+) -> Result<Cow<'p, Page>, E> {
+    let page = read(parent.child(index).number)?.ok_or(MISSING_PAGE)?;
+    if page.level() == parent.level() - 1 { Ok(page) } else { Err(WRONG_LEVEL.into()) }
 }
 
 impl Default for Tree {
@@ -168,61 +71,70 @@ impl Tree {
         self.root.entries_before(self.root.length())
     }
 
-    /// Returns the position at which the target is or would be.
-    pub(crate) fn seek<E: From<BadBytes>>(
+    /// Passes each inner page on the target's path to `pass`, with the index of the next child. Then calls
+    /// `arrive` with the leaf, the index at which the target is or would be, and whether it exists.
+    #[inline]
+    fn descend<T, E: From<BadBytes>>(
         &self,
-        read: ReadPage<'_, E>,
+        read: ReadPage<'_, '_, E>,
         target: Target<'_>,
-    ) -> Result<Cursor, E> {
-        let (mut page, mut base) = (self.root.clone(), 0);
-        let mut parents = Vec::with_capacity(page.level().into());
+        mut pass: impl FnMut(&Page, usize),
+        arrive: impl FnOnce(&Page, usize, bool) -> T,
+    ) -> Result<T, E> {
+        let (search, mut page, mut ranks) = (Search::of(target), Cow::Borrowed(&self.root), Ranks::default());
         while !page.is_leaf() {
-            let index = target.child_in(read, &page, base)?;
-            base = target.first_rank_of_child(&page, base, index);
-            let child = read_child(read, &page, index)?;
-            parents.push((std::mem::replace(&mut page, child), index));
+            let (index, first) = search.child_in(read, &page, ranks)?;
+            pass(&page, index);
+            ranks = Ranks { first, count: Some(page.child(index).entries) };
+            page = read_child(read, &page, index)?;
         }
-        let (index, is_found) = target.index_in(&page, base);
-        Ok(Cursor { parents, leaf: page, index, is_found })
+        let (index, is_found) = search.index_in(&page, ranks.first);
+        Ok(arrive(&page, index, is_found))
     }
 
     pub(crate) fn get<E: From<BadBytes>>(
         &self,
-        read: ReadPage<'_, E>,
+        read: ReadPage<'_, '_, E>,
         target: Target<'_>,
     ) -> Result<Option<Bytes>, E> {
-        let (mut page, mut base) = (Cow::Borrowed(&self.root), 0);
-        while !page.is_leaf() {
-            let index = target.child_in(read, &page, base)?;
-            base = target.first_rank_of_child(&page, base, index);
-            page = Cow::Owned(read_child(read, &page, index)?);
-        }
-        let (index, is_found) = target.index_in(&page, base);
-        Ok(is_found.then(|| page.value(index)))
+        self.descend(read, target, |_, _| {}, |leaf, index, is_found| is_found.then(|| leaf.value(index)))
     }
 
     /// Returns the number of entries with a smaller key.
-    pub(crate) fn rank<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, key: &[u8]) -> Result<u64, E> {
-        let Cursor { parents, index, .. } = self.seek(read, Target::Key(key))?;
-        Ok(parents.iter().map(|(page, child)| page.entries_before(*child)).sum::<u64>() + index as u64)
+    pub(crate) fn rank<E: From<BadBytes>>(&self, read: ReadPage<'_, '_, E>, key: &[u8]) -> Result<u64, E> {
+        let mut before = 0;
+        let count = |page: &Page, child| before += page.entries_before(child);
+        Ok(self.descend(read, Target::Key(key), count, |_, index, _| index as u64)? + before)
     }
 
     /// Visits the entries starting at `from`, until `visit` returns false. Returns whether it reached the
     /// end.
     pub(crate) fn scan<E: From<BadBytes>>(
         &self,
-        read: ReadPage<'_, E>,
+        read: ReadPage<'_, '_, E>,
         from: Target<'_>,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<bool, E> {
-        scan_page(read, &self.root, 0, from, visit)
+        self.scan_leaves(read, from, &mut |leaf, first| {
+            leaf.items(first..leaf.length()).all(|(key, value)| visit(key, value))
+        })
+    }
+
+    /// Like `scan`, but visits each leaf with the index of its first entry that is in the range.
+    pub(crate) fn scan_leaves<E: From<BadBytes>>(
+        &self,
+        read: ReadPage<'_, '_, E>,
+        from: Target<'_>,
+        visit: &mut dyn FnMut(&Page, usize) -> bool,
+    ) -> Result<bool, E> {
+        scan_page(read, &self.root, 0, &Search::of(from), visit)
     }
 
     /// Looks up several targets in turn, until `visit` returns false. If the targets are in ascending order,
     /// no page is read twice.
     pub(crate) fn get_each<E: From<BadBytes>>(
         &self,
-        read: ReadPage<'_, E>,
+        read: ReadPage<'_, '_, E>,
         targets: &[Target<'_>],
         visit: &mut dyn FnMut(Option<Item<'_>>) -> bool,
     ) -> Result<bool, E> {
@@ -231,24 +143,20 @@ impl Tree {
 }
 
 fn scan_page<E: From<BadBytes>>(
-    read: ReadPage<'_, E>,
+    read: ReadPage<'_, '_, E>,
     page: &Page,
-    base: u64,
-    from: Target<'_>,
-    visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    first: u64,
+    from: &Search<'_>,
+    visit: &mut dyn FnMut(&Page, usize) -> bool,
 ) -> Result<bool, E> {
     if page.is_leaf() {
-        let (first, _) = from.index_in(page, base);
-        return Ok(page.items(first..page.length()).all(|(key, value)| visit(key, value)));
+        return Ok(visit(page, from.index_in(page, first).0));
     }
-    let first = from.child_in(read, page, base)?;
-    for index in first..page.length() {
-        let (base, from) = if index == first {
-            (from.first_rank_of_child(page, base, index), from)
-        } else {
-            (0, Target::Rank(0))
-        };
-        if !scan_page(read, &read_child(read, page, index)?, base, from, visit)? {
+    let (start, first) = from.child_in(read, page, Ranks { first, count: None })?;
+    let whole = Search::of(Target::Rank(0));
+    for index in start..page.length() {
+        let (first, from) = if index == start { (first, from) } else { (0, &whole) };
+        if !scan_page(read, &*read_child(read, page, index)?, first, from, visit)? {
             return Ok(false);
         }
     }
@@ -256,26 +164,24 @@ fn scan_page<E: From<BadBytes>>(
 }
 
 fn get_each_in<E: From<BadBytes>>(
-    read: ReadPage<'_, E>,
+    read: ReadPage<'_, '_, E>,
     page: &Page,
-    base: u64,
+    first: u64,
     targets: &[Target<'_>],
     visit: &mut dyn FnMut(Option<Item<'_>>) -> bool,
 ) -> Result<bool, E> {
     if page.is_leaf() {
-        let mut positions = targets.iter().map(|target| target.index_in(page, base));
+        let mut positions = targets.iter().map(|target| Search::of(*target).index_in(page, first));
         return Ok(positions.all(|(index, is_found)| visit(is_found.then(|| page.item(index)))));
     }
+    let child_of = |target: Target<'_>| Search::of(target).child_in(read, page, Ranks { first, count: None });
     let mut rest = targets;
-    while let Some(first) = rest.first() {
-        let index = first.child_in(read, page, base)?;
-        let mut count = 1;
-        while count < rest.len() && rest[count].child_in(read, page, base)? == index {
+    while let Some(next) = rest.first() {
+        let ((index, first), mut count) = (child_of(*next)?, 1);
+        while count < rest.len() && child_of(rest[count])?.0 == index {
             count += 1;
         }
-        let (child, child_base) =
-            (read_child(read, page, index)?, first.first_rank_of_child(page, base, index));
-        if !get_each_in(read, &child, child_base, &rest[..count], visit)? {
+        if !get_each_in(read, &*read_child(read, page, index)?, first, &rest[..count], visit)? {
             return Ok(false);
         }
         rest = &rest[count..];

@@ -9,13 +9,13 @@ use super::edit::{CUT_SEPARATOR_BYTES, PAGE_MAX_BYTES, SINGLE_ROW_MAX_BYTES};
 use super::*;
 use crate::page::PageEdit;
 
-type Read<'a> = ReadPage<'a, BadBytes>;
+type Read<'a> = ReadPage<'a, 'a, BadBytes>;
 type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
 #[derive(Default)]
 struct Stored {
     tree: Tree,
-    pages: BTreeMap<u64, Bytes>,
+    pages: BTreeMap<u64, Page>,
     reads: Cell<u64>,
     written_bytes: usize,
 }
@@ -23,15 +23,35 @@ struct Stored {
 impl PageStore for Stored {
     type Error = BadBytes;
 
-    fn read(&self, number: u64) -> Result<Option<Page>, BadBytes> {
-        self.pages.get(&number).cloned().map(Page::decode).transpose()
+    fn read(&self, number: u64) -> Result<Option<Cow<'_, Page>>, BadBytes> {
+        Ok(self.pages.get(&number).map(Cow::Borrowed))
     }
 
-    fn write(&mut self, number: u64, mut page: Page, edit: &PageEdit<'_>) {
-        assert!(matches!(edit, PageEdit::Keep) || self.read(number) == Ok(Some(page.clone())));
+    /// Every third page counts as unchanged, so that edits both copy pages and change them in place.
+    fn hold(&mut self, number: u64, _: bool) -> Result<Option<HeldPage>, BadBytes> {
+        let Some(page) = self.pages.get(&number) else { return Ok(None) };
+        let copy = Page::decode(Bytes::copy_from_slice(page.bytes()))?;
+        Ok(Some(if number.is_multiple_of(3) {
+            HeldPage::Unchanged(copy)
+        } else {
+            HeldPage::Changed(number as usize)
+        }))
+    }
+
+    fn changed(&self, position: usize) -> &Page {
+        &self.pages[&(position as u64)]
+    }
+
+    fn edit(&mut self, position: usize, edit: &PageEdit<'_>) {
+        let mut page = self.pages.remove(&(position as u64)).unwrap();
         page.apply(edit);
+        self.write(position as u64, page);
+    }
+
+    fn write(&mut self, number: u64, page: Page) {
+        assert_eq!(Page::decode(Bytes::copy_from_slice(page.bytes())).as_ref(), Ok(&page));
         self.written_bytes += page.bytes().len();
-        self.pages.insert(number, page.into_bytes());
+        self.pages.insert(number, page);
     }
 
     fn remove(&mut self, number: u64) {
@@ -48,25 +68,31 @@ impl Stored {
         inspect(&self.tree, &read).unwrap()
     }
 
-    /// Puts or removes the entry at a cursor, and returns its previous value.
-    fn edit(&mut self, cursor: Cursor, item: Option<Item<'_>>, is_apart: bool) -> Option<Vec<u8>> {
-        let (old, mut tree) = (cursor.value().map(Vec::from), std::mem::take(&mut self.tree));
+    /// Puts or removes the entry at a target, or puts it before that entry. Returns its previous value.
+    fn change(
+        &mut self,
+        target: Target<'_>,
+        is_before: bool,
+        item: Option<Item<'_>>,
+        is_apart: bool,
+    ) -> Option<Vec<u8>> {
+        let mut tree = std::mem::take(&mut self.tree);
+        let cursor = tree.seek(self, target).unwrap();
+        let cursor = if is_before { cursor.before() } else { cursor };
+        let old = tree.owned_value_at(&cursor, self).map(Vec::from);
+        assert_eq!(tree.value_at(&cursor, |position| self.changed(position)), old.as_deref());
         match item {
-            Some(item) if is_apart => tree.put_apart(self, cursor, item),
-            Some(item) => tree.put(self, cursor, item),
-            None => tree.remove(self, cursor),
+            Some(item) if is_apart => tree.put_apart(self, &cursor, item),
+            Some(item) => tree.put(self, &cursor, item),
+            None => tree.remove(self, &cursor),
         }
         .unwrap();
         self.tree = tree;
         old
     }
 
-    fn seek(&self, target: Target<'_>) -> Cursor {
-        self.tree.seek(&|number| self.read(number), target).unwrap()
-    }
-
     fn set(&mut self, key: &[u8], value: Option<&[u8]>, is_apart: bool) -> Option<Vec<u8>> {
-        self.edit(self.seek(Target::Key(key)), value.map(|value| (key, value)), is_apart)
+        self.change(Target::Key(key), false, value.map(|value| (key, value)), is_apart)
     }
 
     fn entries_from(&self, from: Target<'_>) -> Entries {
@@ -84,7 +110,7 @@ impl Stored {
     fn check_below(&self, page: &Page) -> usize {
         let below = |index| {
             let (child, recorded) =
-                (self.inspect(|_, read| read_child(read, page, index)), page.child(index));
+                (self.inspect(|_, read| Ok(read_child(read, page, index)?.into_owned())), page.child(index));
             assert_eq!(
                 (child.entries_before(child.length()), child.bytes().len()),
                 (recorded.entries, recorded.bytes)
@@ -166,14 +192,16 @@ proptest! {
             let (index, value) = (place % (model.len() + 1), vec![step as u8; size]);
             let target = Target::Rank(index as u64);
             if action == 0 && index < model.len() {
-                prop_assert_eq!(stored.edit(stored.seek(target), None, is_apart), Some(model.remove(index).1));
+                prop_assert_eq!(stored.change(target, false, None, is_apart), Some(model.remove(index).1));
             } else if action == 1 && index < model.len() {
-                let old = stored.edit(stored.seek(target), Some((&[], &value)), is_apart);
+                let old = stored.change(target, false, Some((&[], &value)), is_apart);
                 prop_assert_eq!(old, Some(std::mem::replace(&mut model[index].1, value)));
             } else {
-                prop_assert_eq!(stored.edit(stored.seek(target).before(), Some((&[], &value)), is_apart), None);
+                prop_assert_eq!(stored.change(target, true, Some((&[], &value)), is_apart), None);
                 model.insert(index, (Vec::new(), value));
             }
+            let found = stored.inspect(|tree, read| tree.get(read, target));
+            prop_assert_eq!(found.as_deref(), model.get(index).map(|(_, value)| &value[..]));
             if step % 64 == 0 {
                 stored.check(&model);
                 prop_assert!(stored.entries_from(target) == model[index..]);

@@ -177,8 +177,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         value: Option<&[u8]>,
     ) -> ActResult<bool, R> {
         let key = entry_key(ELEMENT, name);
-        let cursor = self.view().seek(open, &key)?;
-        let existed = cursor.value().is_some();
+        let cursor = self.seek(open, &key)?;
+        let existed = cursor.value_bytes().is_some();
         self.write_element_at(open, cursor, value).map(|()| existed)
     }
 
@@ -194,7 +194,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if cursor.name_bytes() > KEY_MAX_BYTES && value.is_some() && open.complete_tree().is_none() {
             return fault(Fault::ElementTooLong);
         }
-        open.head.count(cursor.name_bytes(), cursor.value(), value);
+        open.head.count(cursor.name_bytes(), cursor.value_bytes(), value.map(<[u8]>::len));
         self.write_entry(open, cursor, value)
     }
 
@@ -210,8 +210,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             // The data row may still hold the head of a flushed paged string, whose pages must become
             // garbage.
-            if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(Head::is_string)
-            {
+            if key_row.present.as_ref().and_then(|present| present.head()).is_some_and(Head::is_string) {
                 return self.remove(key_row);
             }
             return self.remove_row(key_row);

@@ -8,16 +8,18 @@
 //!
 //! *Invariant:* after a change to an entry the collection must be closed, because its head holds the root.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use crate::Rows;
 use crate::apply::ApplyContext;
-use crate::head::{CollectionKind, Head, PREFIX_BYTES, element_prefix, marks, slot_of_row};
+use crate::head::{CollectionKind, Head, element_prefix, marks, slot_of_row};
 use crate::migrate::OldRule;
 use crate::operations::ActResult;
-use crate::overlay::{Content, Overlay};
-use crate::page::{Item, Page, PageEdit};
-use crate::tree::{Cursor, PageStore, Target, Tree};
+use crate::page::{Item, Page};
+use crate::page_rows::{CollectionPages, Prefix, read_page};
+use crate::tree::{Cursor, Target, Tree};
 use crate::view::{KeyRow, View};
 
 /// A callback that receives a name and a value, and returns whether to continue.
@@ -30,8 +32,6 @@ pub(crate) struct OpenCollection {
     /// The common prefix of the collection's element rows.
     pub(crate) prefix: Prefix,
 }
-
-pub(crate) type Prefix = [u8; PREFIX_BYTES];
 
 /// The place of one entry, from which a command reads it and then writes it without a second search. It is
 /// valid until the collection is changed.
@@ -47,10 +47,11 @@ enum Place {
 }
 
 impl EntryCursor<'_> {
-    pub(crate) fn value(&self) -> Option<&[u8]> {
+    /// The length of the entry's value, if the entry exists.
+    pub(crate) fn value_bytes(&self) -> Option<usize> {
         match &self.place {
-            Place::InTree(cursor) => cursor.value(),
-            Place::InRow(value) => value.as_deref(),
+            Place::InTree(cursor) => cursor.value_bytes(),
+            Place::InRow(value) => value.as_ref().map(Bytes::len),
         }
     }
 
@@ -60,51 +61,12 @@ impl EntryCursor<'_> {
     }
 }
 
-/// The pages of one collection, with the batch's changes on top.
-struct CollectionPages<'c, R> {
-    rows: &'c R,
-    changes: &'c mut Overlay,
-    prefix: &'c Prefix,
-}
-
-impl<R: Rows> PageStore for CollectionPages<'_, R> {
-    type Error = R::Error;
-
-    fn read(&self, number: u64) -> Result<Option<Page>, R::Error> {
-        read_page(self.rows, self.changes, &page_row(self.prefix, number))
-    }
-
-    fn write(&mut self, number: u64, page: Page, edit: &PageEdit<'_>) {
-        self.changes.edit_page(&page_row(self.prefix, number), page, edit);
-    }
-
-    fn remove(&mut self, number: u64) {
-        self.changes.write(page_row(self.prefix, number), Content::Removed);
-    }
-}
-
-fn read_page<R: Rows>(rows: &R, changes: &Overlay, row: &[u8]) -> Result<Option<Page>, R::Error> {
-    let value = match changes.get(row) {
-        Some(Content::Page(page)) => return Ok(Some(page.clone())),
-        Some(changed) => changed.shared_value(),
-        None => rows.get(row)?,
-    };
-    Ok(value.map(Page::decode).transpose()?)
-}
-
 /// Builds the key of a collection's entry from its kind (see `head::marks`) and its name.
 pub(crate) fn entry_key(mark: u8, name: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(1 + name.len());
     key.push(mark);
     key.extend_from_slice(name);
     key
-}
-
-fn page_row(prefix: &Prefix, number: u64) -> [u8; PREFIX_BYTES + 1 + 8] {
-    let mut row = [marks::PAGE; PREFIX_BYTES + 1 + 8];
-    row[..PREFIX_BYTES].copy_from_slice(prefix);
-    row[PREFIX_BYTES + 1..].copy_from_slice(&number.to_be_bytes());
-    row
 }
 
 impl OpenCollection {
@@ -135,18 +97,10 @@ impl OpenCollection {
     }
 }
 
-impl<R: Rows> View<'_, R> {
+impl<'a, R: Rows> View<'a, R> {
     /// Returns a reader for the pages of the collection whose rows have this prefix.
-    pub(crate) fn pages(&self, prefix: &Prefix) -> impl Fn(u64) -> Result<Option<Page>, R::Error> {
-        move |number| read_page(self.rows, self.changes, &page_row(prefix, number))
-    }
-
-    pub(crate) fn seek<'k>(&self, open: &OpenCollection, key: &'k [u8]) -> Result<EntryCursor<'k>, R::Error> {
-        let place = match open.tree_for(key) {
-            Some(tree) => Place::InTree(tree.seek(&self.pages(&open.prefix), Target::Key(key))?),
-            None => Place::InRow(self.row(&open.row(key))?),
-        };
-        Ok(EntryCursor { key, place })
+    pub(crate) fn pages(&self, prefix: &Prefix) -> impl Fn(u64) -> Result<Option<Cow<'a, Page>>, R::Error> {
+        move |number| read_page(self.rows, self.changes, prefix, number)
     }
 
     pub(crate) fn entry_value(&self, open: &OpenCollection, key: &[u8]) -> Result<Option<Bytes>, R::Error> {
@@ -289,6 +243,43 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    pub(crate) fn pages<'c>(&'c mut self, prefix: &'c Prefix) -> CollectionPages<'c, R> {
+        CollectionPages {
+            rows: self.rows,
+            changes: &mut self.changes,
+            inner_pages: &mut self.inner_pages,
+            prefix,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn seek<'k>(
+        &mut self,
+        open: &OpenCollection,
+        key: &'k [u8],
+    ) -> Result<EntryCursor<'k>, R::Error> {
+        let place = match open.tree_for(key) {
+            Some(tree) => Place::InTree(tree.seek(&mut self.pages(&open.prefix), Target::Key(key))?),
+            None => Place::InRow(self.view().row(&open.row(key))?),
+        };
+        Ok(EntryCursor { key, place })
+    }
+
+    /// Returns the value of the entry at a cursor, if there is one.
+    #[inline]
+    pub(crate) fn value_at<'c>(
+        &'c self,
+        open: &'c OpenCollection,
+        cursor: &'c EntryCursor<'_>,
+    ) -> Option<&'c [u8]> {
+        match &cursor.place {
+            Place::InTree(cursor) => {
+                open.head.contents.as_ref()?.tree.value_at(cursor, |at| self.changes.page(at))
+            }
+            Place::InRow(value) => value.as_deref(),
+        }
+    }
+
     /// Writes the entry at a cursor, or removes it with `None`. It does not update the head's counts of
     /// elements.
     pub(crate) fn write_entry(
@@ -302,10 +293,11 @@ impl<R: Rows> ApplyContext<'_, R> {
             return self.swap_row(open.row(key), value).map(drop);
         };
         if key.first().is_some_and(|mark| marks::is_auxiliary(*mark)) {
-            let bytes = |value: Option<&[u8]>| value.map_or(0, |value| (key.len() + value.len()) as u64);
-            contents.auxiliary_bytes = contents.auxiliary_bytes + bytes(value) - bytes(cursor.value());
+            let [old, new] = [cursor.value_bytes(), value.map(<[u8]>::len)]
+                .map(|value_bytes| value_bytes.map_or(0, |bytes| (key.len() + bytes) as u64));
+            contents.auxiliary_bytes = contents.auxiliary_bytes + new - old;
         }
-        Ok(self.edit_tree(&mut contents.tree, &open.prefix, cursor, value.map(|value| (key, value)))?)
+        Ok(self.edit_tree(&mut contents.tree, &open.prefix, &cursor, value.map(|value| (key, value)))?)
     }
 
     /// Writes the entry with this key, or removes it with `None`.
@@ -316,7 +308,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         value: Option<&[u8]>,
     ) -> ActResult<(), R> {
         if open.tree_for(key).is_some() {
-            let cursor = self.view().seek(open, key)?;
+            let cursor = self.seek(open, key)?;
             return self.write_entry(open, cursor, value);
         }
         self.changes.insert(open.row(key), value.map(Bytes::copy_from_slice));
@@ -324,16 +316,18 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Puts an item at the cursor, or removes the item there with `None`.
+    #[inline]
     pub(crate) fn edit_tree(
         &mut self,
         tree: &mut Tree,
         prefix: &Prefix,
-        cursor: Cursor,
+        cursor: &Cursor,
         item: Option<Item<'_>>,
     ) -> Result<(), R::Error> {
-        let pages = &mut CollectionPages { rows: self.rows, changes: &mut self.changes, prefix };
+        let (has_small_elements, pages) =
+            (self.tablet.replays(OldRule::SmallElements), &mut self.pages(prefix));
         match item {
-            Some(item) if self.tablet.replays(OldRule::SmallElements) => tree.put(pages, cursor, item),
+            Some(item) if has_small_elements => tree.put(pages, cursor, item),
             Some(item) => tree.put_apart(pages, cursor, item),
             None => tree.remove(pages, cursor),
         }
@@ -346,24 +340,5 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.changes.insert(row, value.map(Bytes::copy_from_slice));
         }
         Ok(old)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-
-    #[test]
-    fn only_a_row_that_was_written_as_a_page_is_read_without_validation() {
-        let (mut overlay, page) = (Overlay::default(), Page::new(0, &[(b"key", b"value")]));
-        let rows = BTreeMap::<Vec<u8>, Bytes>::new();
-        overlay.insert(b"row".to_vec(), Some("no page".into()));
-        overlay.begin();
-        overlay.edit_page(b"row", page.clone(), &PageEdit::Keep);
-        assert_eq!(read_page(&rows, &overlay, b"row").unwrap(), Some(page));
-        overlay.roll_back();
-        assert!(read_page(&rows, &overlay, b"row").is_err());
     }
 }

@@ -3,6 +3,7 @@
 //! This runs on every replica while a consumer follows the feed, so it does as little as possible. A key that
 //! fits into its data row is kept as that row, and is decoded only on the replica that a consumer asks.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -313,7 +314,7 @@ impl Tablet {
             versions.pages.insert(number, [read(number)?, decode(value.cloned())?]);
         }
         let elements = if kind == Kind::List {
-            versions.list_changes(&read)?
+            versions.list_changes::<R::Error>(&|number| Ok(read(number)?.map(Cow::Owned)))?
         } else {
             let (changes, meter) = (Overlay::default(), Meter::unenforced());
             let view = View { tablet: self, rows: before, changes: &changes, meter: &meter, cursors: None };

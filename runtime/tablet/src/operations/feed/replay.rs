@@ -253,7 +253,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         for (from, to) in [(one, other), (other, one)] {
             let key_row = self.find_row(from)?;
             if let Some(present) = key_row.present() {
-                moved.push((to, present.record.clone(), present.head.clone()));
+                moved.push((to, present.record.clone(), present.head().cloned()));
                 self.remove_row(key_row);
             } else {
                 self.remove(key_row);

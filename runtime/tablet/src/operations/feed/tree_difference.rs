@@ -67,7 +67,10 @@ impl TreeVersions {
 
     /// Returns the insertions and removals that turn the old list into the new one. `read` reads the pages
     /// that have not changed.
-    pub(crate) fn list_changes<E: From<BadBytes>>(&self, read: ReadPage<'_, E>) -> Result<Vec<Element>, E> {
+    pub(crate) fn list_changes<E: From<BadBytes>>(
+        &self,
+        read: ReadPage<'_, '_, E>,
+    ) -> Result<Vec<Element>, E> {
         // Replacing an element with one of the same size changes no page above its leaf. Only then does the
         // walk have to read the unchanged inner pages to find that leaf.
         let (before, after) = match (self.spans::<E>(BEFORE, None)?, self.spans::<E>(AFTER, None)?) {
@@ -98,16 +101,14 @@ impl TreeVersions {
     fn spans<E: From<BadBytes>>(
         &self,
         side: usize,
-        read: Option<ReadPage<'_, E>>,
+        read: Option<ReadPage<'_, '_, E>>,
     ) -> Result<Option<Vec<Span>>, E> {
         let (mut done, mut current) = (Vec::new(), Span::default());
         let mut unseen = self.pages.values().filter(|versions| versions[side].is_some()).count();
         let mut path = vec![(self.roots[side].clone(), 0)];
         while let Some((page, next)) = path.pop() {
             if page.is_leaf() {
-                current.elements.extend(
-                    page.items(0..page.length()).map(|(_, value)| page.shared_bytes().slice_ref(value)),
-                );
+                current.elements.extend(page.items(0..page.length()).map(|(_, value)| page.share(value)));
                 continue;
             }
             let (child, has_inner_children) = (page.child(next), page.level() > 1);
@@ -120,7 +121,7 @@ impl TreeVersions {
                     unseen = unseen.saturating_sub(1);
                 }
                 (None, Some(read)) => {
-                    path.push((read(child.number)?.ok_or(bad_list("its pages exist"))?, 0));
+                    path.push((read(child.number)?.ok_or(bad_list("its pages exist"))?.into_owned(), 0));
                 }
                 (None, None) => {
                     current.unchanged = Some((child.number, child.entries));

@@ -15,9 +15,6 @@ use crate::head::CollectionKind;
 use crate::view::View;
 use rows::Change;
 
-/// The most elements for which a range makes room at once. The budget may end a longer one early.
-const RESERVED_ELEMENTS: u64 = 1024;
-
 /// A search from the tail reads this many elements first, and doubles the number for each further read.
 const FIRST_WINDOW: u64 = 8;
 const WINDOW_MAX: u64 = 64 * 1024;
@@ -107,13 +104,7 @@ impl<R: Rows> View<'_, R> {
         let Some(range) = span.of_elements(open.head.elements) else { return Ok(Vec::new()) };
         let wanted = range.end - range.start;
         check_count(wanted)?;
-        let mut all = Vec::with_capacity(wanted.min(RESERVED_ELEMENTS) as usize);
-        self.each_from(open, range.start, &mut |element| {
-            on_load(element);
-            all.push(self.meter.load(element));
-            (all.len() as u64) < wanted
-        })?;
-        Ok(all)
+        self.load_from(open, (range.start, wanted), on_load)
     }
 
     /// Loads the elements from this index to the end of the list.

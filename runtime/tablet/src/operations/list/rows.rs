@@ -11,12 +11,18 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
 use crate::operations::ActResult;
-use crate::operations::collection::rows::{OpenCollection, Prefix, entry_key};
+use crate::operations::collection::rows::{OpenCollection, entry_key};
+use crate::page_rows::Prefix;
 use crate::tree::{Target, Tree};
 use crate::view::View;
 
 /// Counted in `Head::bytes` for each element, in addition to its length.
 const POSITION_BYTES: usize = 8;
+
+/// The most elements for which a range makes room at once. The budget may end a longer one early.
+const RESERVED_ELEMENTS: u64 = 1024;
+/// A shorter range copies its elements, because its pages would take much more memory than the budget counts.
+const SHARED_ELEMENTS_MIN: u64 = 32;
 
 /// A change at one index of a list.
 #[derive(Clone, Copy)]
@@ -53,6 +59,32 @@ impl<R: Rows> View<'_, R> {
             Some(tree) => tree.get(&self.pages(&open.prefix), Target::Rank(index)),
             None => self.row(&open.row_at(index)),
         }
+    }
+
+    /// Loads `count` elements from an index on, and calls `on_load` for each. A long range shares the
+    /// memory of its pages, which it fills except at its ends.
+    pub(crate) fn load_from(
+        &self,
+        open: &OpenCollection,
+        (start, count): (u64, u64),
+        on_load: impl Fn(&[u8]),
+    ) -> ActResult<Vec<Bytes>, R> {
+        let mut all = Vec::with_capacity(count.min(RESERVED_ELEMENTS) as usize);
+        let mut take = |element: Bytes| {
+            on_load(&element);
+            self.meter.count_loaded(element.len());
+            all.push(element);
+            (all.len() as u64) < count
+        };
+        let Some(tree) = open.complete_tree().filter(|_| count >= SHARED_ELEMENTS_MIN) else {
+            self.each_from(open, start, &mut |element| take(Bytes::copy_from_slice(element)))?;
+            return Ok(all);
+        };
+        tree.scan_leaves(&self.pages(&open.prefix), Target::Rank(start), &mut |leaf, first| {
+            leaf.items(first..leaf.length())
+                .all(|(_, element)| take(leaf.share(element)) && !self.meter.is_exceeded())
+        })?;
+        self.meter.check().map(|()| all)
     }
 
     /// Visits the elements starting at an index, until `visit` returns false.
@@ -132,7 +164,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             Some(contents) => self.change_tree(&mut contents.tree, &open.prefix, index, change)?,
             None => self.swap_row(open.row_at(index), new)?,
         };
-        open.head.count(POSITION_BYTES, old.as_deref(), new);
+        open.head.count(POSITION_BYTES, old.as_ref().map(Bytes::len), new.map(<[u8]>::len));
         Ok(old)
     }
 
@@ -143,14 +175,14 @@ impl<R: Rows> ApplyContext<'_, R> {
         index: u64,
         change: Change<'_>,
     ) -> Result<Option<Bytes>, R::Error> {
-        let cursor = tree.seek(&self.view().pages(prefix), Target::Rank(index))?;
+        let cursor = tree.seek(&mut self.pages(prefix), Target::Rank(index))?;
         let (cursor, element) = match change {
             Change::Insert(element) => (cursor.before(), Some(element)),
             Change::Replace(element) => (cursor, Some(element)),
             Change::Remove => (cursor, None),
         };
-        let old = cursor.owned_value();
-        self.edit_tree(tree, prefix, cursor, element.map(|element| (&[][..], element)))?;
+        let old = tree.owned_value_at(&cursor, &self.pages(prefix));
+        self.edit_tree(tree, prefix, &cursor, element.map(|element| (&[][..], element)))?;
         Ok(old)
     }
 }

@@ -217,8 +217,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         let (mut added, mut changed, mut last) = (0, 0, None);
         for (score, member) in elements {
             let entry = entry_key(ELEMENT, member);
-            let cursor = self.view().seek(&open, &entry)?;
-            let old = cursor.value().map(score_of);
+            let cursor = self.seek(&open, &entry)?;
+            let old = self.value_at(&open, &cursor).map(score_of);
             let wanted = if options.increments { old.unwrap_or(0.0) + score.0 } else { score.0 };
             if !options.allows(old, wanted) {
                 last = None;
@@ -292,14 +292,14 @@ impl<R: Rows> ApplyContext<'_, R> {
         score: f64,
     ) -> ActResult<(), R> {
         let entry = entry_key(ELEMENT, member);
-        let cursor = self.view().seek(open, &entry)?;
+        let cursor = self.seek(open, &entry)?;
         self.write_member(open, cursor, member, Some(score))
     }
 
     pub(super) fn remove_member(&mut self, open: &mut OpenCollection, member: &[u8]) -> ActResult<bool, R> {
         let entry = entry_key(ELEMENT, member);
-        let cursor = self.view().seek(open, &entry)?;
-        let existed = cursor.value().is_some();
+        let cursor = self.seek(open, &entry)?;
+        let existed = cursor.value_bytes().is_some();
         self.write_member(open, cursor, member, None).map(|()| existed)
     }
 
@@ -311,13 +311,17 @@ impl<R: Rows> ApplyContext<'_, R> {
         member: &[u8],
         score: Option<f64>,
     ) -> ActResult<(), R> {
-        let (old, value) = (cursor.value().map(score_of), score.map(f64::to_be_bytes));
+        let (old, value) = (self.value_at(open, &cursor).map(score_of), score.map(f64::to_be_bytes));
         self.write_element_at(open, cursor, value.as_ref().map(|value| &value[..]))?;
-        let index_key = |score| [&[BY_SCORE], &encode_score(score)[..], member].concat();
-        if let Some(old) = old {
-            self.set_entry(open, &index_key(old), None)?;
+        let mut index_key = Vec::with_capacity(1 + 8 + member.len());
+        index_key.extend_from_slice(&[BY_SCORE; 1 + 8]);
+        index_key.extend_from_slice(member);
+        for (score, value) in [(old, None), (score, Some(&[][..]))] {
+            let Some(score) = score else { continue };
+            index_key[1..][..8].copy_from_slice(&encode_score(score));
+            self.set_entry(open, &index_key, value)?;
         }
-        score.map_or(Ok(()), |score| self.set_entry(open, &index_key(score), Some(&[])))
+        Ok(())
     }
 
     fn take_members(

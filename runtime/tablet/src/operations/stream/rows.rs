@@ -484,9 +484,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.check_changes()?;
         let (id, packed) = (name_of(id), new.as_ref().map(pack));
         let key = key_in(PENDING, group, &id);
-        let cursor = self.view().seek(&stream.open, &key)?;
+        let cursor = self.seek(&stream.open, &key)?;
         let old: Option<PendingEntry> =
-            cursor.value().map(|old| self.view().decode_value(old)).transpose()?;
+            self.value_at(&stream.open, &cursor).map(|old| self.view().decode_value(old)).transpose()?;
         self.write_entry(&mut stream.open, cursor, packed.as_deref())?;
         let [from, to] = [&old, &new].map(|pending| pending.as_ref().map(|pending| &pending.consumer));
         for (consumer, change) in [(from, -1), (to, 1)].into_iter().filter(|_| from != to) {

@@ -70,7 +70,7 @@ impl Replica {
         let read = |number: u64| -> Result<_, dkc_kv::codec::BadBytes> {
             pages.set(pages.get() + 1);
             let row = self.rows.get(&[&[KIND_ELEMENT], place, &[0], &number.to_be_bytes()].concat());
-            row.cloned().map(crate::page::Page::decode).transpose()
+            Ok(row.cloned().map(crate::page::Page::decode).transpose()?.map(std::borrow::Cow::Owned))
         };
         let mut count = |key: &[u8], value: &[u8]| {
             if key.first().is_none_or(|mark| *mark == b'e') {
