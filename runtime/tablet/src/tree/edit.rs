@@ -79,7 +79,10 @@ impl Tree {
             Some((step, above)) => {
                 (self.page_at(above, |position| store.changed(position)).clone(), step.index, above)
             }
-            None => (self.parent_of(store, vec![(Vec::new(), self.root.clone())]), 0, &[][..]),
+            None => {
+                let root = self.root_as_piece();
+                (self.parent_of(store, vec![root]), 0, &[][..])
+            }
         };
         let (old_key, old_child) = parent.item(index);
         let new_child = Child { number: self.next_page, entries: 1, bytes: new.bytes().len() }.encode();
@@ -187,6 +190,12 @@ impl Tree {
         children
     }
 
+    /// Returns the root without copying a large element.
+    fn root_as_piece(&mut self) -> Piece {
+        self.root.share_if_large();
+        (Vec::new(), self.root.clone())
+    }
+
     /// Writes the pieces of the root as new pages, and returns their parent.
     fn parent_of(&mut self, store: &mut impl PageStore, pieces: Vec<Piece>) -> Page {
         let children = self.write_children(store, Vec::new(), pieces);
@@ -204,7 +213,8 @@ impl Tree {
         if self.root.length() == 0 {
             self.root = Page::new(0, &[]);
         } else if self.root.bytes().len() > max_bytes && middle(&self.root).is_some() {
-            self.root = self.parent_of(store, split((Vec::new(), self.root.clone())));
+            let pieces = split(self.root_as_piece());
+            self.root = self.parent_of(store, pieces);
         }
         Ok(())
     }
