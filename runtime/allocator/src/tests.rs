@@ -94,7 +94,9 @@ fn each_of_many_threads_caches_every_class_within_about_a_megabyte() {
     let mut classes: Vec<_> =
         (1..BLOCK_MAX_BYTES).filter_map(|size| SizeClass::of(Layout::array::<u8>(size).unwrap())).collect();
     classes.dedup();
-    assert!(classes.iter().map(|class| full_magazine(*class).size_bytes()).sum::<usize>() < 1_100_000);
+    let full_bytes = classes.iter().map(|class| full_magazine(*class).size_bytes()).sum::<usize>();
+    assert!(full_bytes < 1_100_000);
+    assert!(full_bytes + SPARES_MAX * Magazine::new(classes[0]).unwrap().size_bytes() < 1_250_000);
     let caches: Vec<_> = (0..20).map(|_| ThreadCache::new(&depot)).collect();
     for cache in &caches {
         for class in classes.iter().copied().cycle().take(70 * classes.len()) {
