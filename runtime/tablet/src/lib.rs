@@ -188,7 +188,8 @@ pub enum Outcome {
 /// Where the value of a row comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// An earlier batch has written the value, and it has stayed in memory since.
+    /// An earlier batch has written the value, and it has stayed in memory since. A batch must therefore
+    /// validate every page that it copies.
     ThisProcess,
     /// The value may have been on a disk.
     Unknown,

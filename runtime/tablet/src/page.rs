@@ -106,12 +106,12 @@ impl Child {
 
 #[inline]
 fn u32_at(bytes: &[u8], at: usize) -> usize {
-    u32::from_be_bytes(*bytes[at..].first_chunk().expect("`decode` has checked the offsets")) as usize
+    u32::from_be_bytes(*bytes[at..].first_chunk().expect("a page has valid offsets")) as usize
 }
 
 #[inline]
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_be_bytes(*bytes[at..].first_chunk().expect("`decode` has checked the offsets"))
+    u64::from_be_bytes(*bytes[at..].first_chunk().expect("a page has valid offsets"))
 }
 
 /// Copies a value to an offset. Most are references to children, whose fixed size needs no call of `memcpy`.
@@ -307,8 +307,7 @@ impl Page {
     /// Like `child`, for the value at this offset.
     #[inline(always)]
     pub(crate) fn child_at(&self, at: usize) -> Child {
-        let value: &[u8; CHILD_BYTES] =
-            self.bytes()[at..].first_chunk().expect("`decode` has checked the size");
+        let value: &[u8; CHILD_BYTES] = self.bytes()[at..].first_chunk().expect("a child has this size");
         Child { number: u64_at(value, 0), entries: u64_at(value, 8), bytes: u32_at(value, 16) }
     }
 

@@ -12,6 +12,8 @@ pub(crate) use sort::{PatternTarget, pattern_target};
 use super::{ActResult, fault, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
+use crate::head::{Head, element_prefix, marks, slot_of_row};
+use crate::page::Page;
 use crate::rows::{ROW_OVERHEAD_BYTES, RecordHeader, encode_record};
 use crate::view::View;
 
@@ -200,10 +202,14 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         let elements = self.view().all_rows(&key_row, head)?;
         let header = self.new_header(record.flags, record.expires_at_ms);
-        let copied = crate::head::Head { id: header.version, ..head.clone() };
-        let prefix = crate::head::element_prefix(crate::head::slot_of_row(&target.row), copied.id);
+        let copied = Head { id: header.version, ..head.clone() };
+        let prefix = element_prefix(slot_of_row(&target.row), copied.id);
         for (suffix, value) in elements {
             self.check_changes()?;
+            // Later batches trust a page that this one writes (see `Origin`).
+            if !copied.is_string() && suffix.first() == Some(&marks::PAGE) {
+                Page::decode(value.clone()).map_err(R::Error::from)?;
+            }
             self.changes.insert([&prefix[..], &suffix[..]].concat(), Some(value));
         }
         self.put_head(target, &header, copied);

@@ -207,6 +207,25 @@ fn random_ranks_equal_the_start_of_a_full_shuffle() {
     }
 }
 
+#[test]
+fn a_copy_refuses_a_page_with_wrong_offsets() {
+    let mut replica = Replica::with_trees();
+    let members = Vec::from_iter((0..2000).map(|number| format!("m{number}")));
+    replica.execute(1, &format!("sadd {{t}}s {}", members.join(" ")));
+    let (row, page) = replica.of_kind(KIND_ELEMENT).next().unwrap();
+    let (row, mut page) = (row.clone(), page.to_vec());
+    // The first key now ends far behind its value.
+    page[5] = 1;
+    replica.rows.insert(row, page.into());
+    let words = ["copy", "{t}s", "{t}other"].map(Bytes::from);
+    let Ok(Request::Operation(copy)) = request(&words, 0) else { panic!() };
+    let write = Write::Operations(Box::new(Operations::one(Namespace::default(), copy)));
+    let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
+    let refusal =
+        replica.tablet.apply(&replica.rows, &Batch { now_ms: 1, epoch: 1, items: vec![item] }).err();
+    assert_eq!(refusal.map(|bad| bad.what), Some("page"));
+}
+
 /// Counts point lookups.
 struct Counted<'m>(&'m Map, std::cell::Cell<usize>);
 
