@@ -51,10 +51,7 @@ impl<'a> Search<'a> {
     fn compare(&self, data: &[u8], place: Range<usize>, sought: &[u8]) -> Ordering {
         if let Some(window) = data.get(place.start..place.start + 8 * WORDS) {
             let window = window.as_chunks().0;
-            #[expect(
-                clippy::needless_range_loop,
-                reason = "the compiler does not unroll `zip` with `enumerate`"
-            )]
+            // The compiler would not unroll `zip` with `enumerate`.
             for at in 0..WORDS {
                 let (own, other) = (u64::from_be_bytes(window[at]), self.words[at]);
                 if own < other {
