@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::applications::LIMIT;
 use crate::backup::client::Client;
-use crate::backup::point_in_time::Follower;
+use crate::backup::point_in_time::{Follower, stored_moment_in};
 use crate::loopback::Loopback;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -221,6 +221,9 @@ fn an_application_is_restored_with_all_its_databases() {
     let place = loopback.stage.state().join("backups").display().to_string();
     loopback.ok(&format!("register app shop --on 127.0.0.1 --listen {port} --no-password --yes"));
     let follower = Follower::start(&loopback, &format!("--to {place}"));
+    // A cluster takes one backup at a time, so the follower's base must be complete.
+    let list = format!("backup list --from {place} -o json");
+    stored_moment_in(|| String::from_utf8(loopback.run(&list).stdout).unwrap());
     let mut client = Client::to(&port);
     last(&mut client, "select 1 ; set jobs:1 mail ; select 15 ; set cart:1 tea");
     loopback.ok(&format!("backup create -n c0 --to {place} --name nightly --yes"));
