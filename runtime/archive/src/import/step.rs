@@ -152,6 +152,7 @@ const _: fn(&CompoundAct) = |act| {
         GetFieldsAndExpire(..) => {}
         RankWithScore { .. }
         | ScanFields { .. }
+        | ScanPrefix { .. }
         | ReadStreams { .. }
         | InspectGroup { .. }
         | TrackConsumers

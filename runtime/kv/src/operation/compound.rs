@@ -122,6 +122,31 @@ pub enum CompoundAct {
         /// A time in milliseconds since the Unix epoch.
         since_ms: u64,
     },
+    /// A step of `HSCAN`, `SSCAN` or `ZSCAN` that examines only the names with a prefix. Release 0.5.0 lacks
+    /// it, so it is sent only as a read of its own, and never enters the log.
+    ScanPrefix {
+        /// The command, which decides the type of the key and the form of the reply.
+        scan: CollectionScan,
+        /// The cursor from the previous reply, or 0 to start.
+        after: u64,
+        /// The `COUNT` hint.
+        count: u32,
+        /// The bytes with which the names begin.
+        prefix: Bytes,
+    },
+}
+
+/// A command that scans a collection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CollectionScan {
+    /// `HSCAN`
+    Hash,
+    /// `HSCAN` with `NOVALUES`
+    Fields,
+    /// `SSCAN`
+    Set,
+    /// `ZSCAN`
+    SortedSet,
 }
 
 /// The position at which `XREAD` starts to read a stream.
@@ -155,7 +180,7 @@ impl CompoundAct {
             }
             TakeFields(_) => Usage::write(Capability::Scripts),
             GetFieldsAndExpire(..) => Usage::write(Capability::Settings),
-            RankWithScore { .. } | ScanFields { .. } | InspectGroup { .. } => {
+            RankWithScore { .. } | ScanFields { .. } | ScanPrefix { .. } | InspectGroup { .. } => {
                 Usage::read(Capability::Scripts)
             }
             Transaction(TransactionStep::Read) | TrackConsumers | IsConsumerUnseen { .. } => {

@@ -63,7 +63,7 @@ impl Act {
             Act::Script(_) | Act::Publish(_) | Act::Namespace(_) => false,
             Act::Sort(_) => !self.has_patterns(),
             Act::Compound(act) => match &**act {
-                Transaction(_) | TrackConsumers | IsConsumerUnseen { .. } => false,
+                Transaction(_) | TrackConsumers | IsConsumerUnseen { .. } | ScanPrefix { .. } => false,
                 SetIfEqual { .. } | SetMany { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | SetFieldsIfKey { .. } | RestoreExpiringHash { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => true,

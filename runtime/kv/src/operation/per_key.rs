@@ -49,7 +49,7 @@ impl Operation {
                 }
                 SetIfEqual { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. }
-                | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers
+                | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers | ScanPrefix { .. }
                 | IsConsumerUnseen { .. } | Transaction(_) | CompoundAct::SetMany { .. } => None,
             },
             Act::String(

@@ -77,6 +77,7 @@ impl Act {
                 TakeFields(_)
                 | RankWithScore { .. }
                 | ScanFields { .. }
+                | ScanPrefix { .. }
                 | ReadStreams { .. }
                 | InspectGroup { .. }
                 | Transaction(_)

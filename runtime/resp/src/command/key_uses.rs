@@ -56,7 +56,7 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
             TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. } | RankWithScore { .. }
             | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } | Transaction(_)
             | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers | IsConsumerUnseen { .. }
-            | CompoundAct::SetMany { .. } => None,
+            | ScanPrefix { .. } | CompoundAct::SetMany { .. } => None,
         },
         Act::Key(KeyAct::Delete { .. }) => Some(REMOVE),
         Act::Key(..) | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)

@@ -62,6 +62,7 @@ use pubsub::hub::Hubs;
 use pubsub::subscriber::Subscriber;
 use repeats::Repeats;
 use saved::SavedSharedState;
+use scan::collections::PrefixScan;
 use scan::positions::ScanPositions;
 use scripting::scripts::Scripts;
 use settings::Settings;
@@ -208,6 +209,7 @@ pub(super) enum Answer {
 /// A request that runs outside a batch, unless [`Resp::as_barrier`] lets it join one.
 pub(super) enum Alone {
     Operation(Operation),
+    PrefixScan(Box<PrefixScan>),
     Blocking(Box<BlockingCommand>),
     Server(dkc_resp::Request),
     FlushAll,
@@ -443,6 +445,7 @@ impl Protocol for Resp {
     fn only_reads(request: &Alone) -> bool {
         match request {
             Alone::Operation(operation) => !operation.act.is_write(),
+            Alone::PrefixScan(_) => true,
             Alone::Server(request) => {
                 matches!(request, dkc_resp::Request::Scan(_) | dkc_resp::Request::Keys { .. })
             }
@@ -701,6 +704,9 @@ impl Resp {
             dkc_resp::Request::Operation(operation) => self.operation(operation),
             dkc_resp::Request::Blocking(blocking) => ParseOutcome::Alone(Alone::Blocking(blocking)),
             dkc_resp::Request::Derived { operation, derivation } => {
+                if let Some(scan) = PrefixScan::of(&operation, &derivation) {
+                    return ParseOutcome::Alone(Alone::PrefixScan(scan));
+                }
                 let commands = Commands::One(command(&self.namespace, *operation));
                 ParseOutcome::Request(Request { commands, answer: Answer::Derived(derivation) })
             }

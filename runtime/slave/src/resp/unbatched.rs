@@ -28,6 +28,7 @@ impl Resp {
     ) {
         let result = match request {
             Alone::Operation(operation) => self.run(operation, share).await,
+            Alone::PrefixScan(scan) => Box::pin(self.scan_prefix(*scan, share)).await,
             Alone::Script(operation) => Box::pin(self.run_script(operation, share)).await,
             Alone::Subscription(change) => return self.change_subscription(change, output).await,
             Alone::EndReset(subscriber) => {

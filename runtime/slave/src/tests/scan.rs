@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use dkc_kv::operation::{self, CompoundAct};
+
 use super::redis::{Answers, RespReply, both, encode};
 use super::*;
 
@@ -360,6 +362,58 @@ async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() 
         }
         assert_eq!((cursor.as_str(), found.len()), ("0", ELEMENTS), "{scan}");
         assert_eq!(BTreeSet::from_iter(found).len(), ELEMENTS, "{scan}");
+    }
+}
+
+/// Returns the matching names and the number of steps, among 3,000 names of which 100 begin with `user:15`.
+async fn scan_for_prefix(
+    client: &mut Answers,
+    add: &str,
+    scan: &[&str],
+    width: usize,
+) -> (Vec<String>, usize) {
+    let name = |n: usize| (add != "SADD").then(|| n.to_string()).into_iter().chain([format!("user:{n:04}")]);
+    let mut elements = Vec::from_iter((0..3000).flat_map(name));
+    if add == "HSET" {
+        elements.reverse();
+    }
+    ask(client, &[vec![add.to_owned(); 2], elements].concat()).await;
+    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+    for steps in 1.. {
+        let args = [&[scan[0], add, &cursor, "MATCH", "user:15?[^7]", "COUNT", "50"], &scan[1..]].concat();
+        let (next, names) = step(client, &args).await;
+        found.extend(names.into_iter().step_by(width));
+        if next == "0" {
+            return (found, steps);
+        }
+        cursor = next;
+    }
+    unreachable!()
+}
+
+#[tokio::test]
+async fn a_collection_is_scanned_only_at_the_prefix_unless_the_server_lacks_that_action() {
+    let want = Vec::from_iter((1500..1600).filter(|n| n % 10 != 7).map(|n| format!("user:{n}")));
+    for (is_old, steps) in [(false, 3), (true, 60)] {
+        let store = Store::at_time_of_day();
+        let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+            let is_new =
+                |act: &operation::Act| matches!(act.as_compound(), Some(CompoundAct::ScanPrefix { .. }));
+            if is_old && request.command.operations().is_some_and(|all| all.has(is_new)) {
+                return Act::Answer(Answer::Refused(dkc_kv::NOT_EVERYWHERE.into()));
+            }
+            store.carry_out(request, tablet)
+        };
+        let slave = TestSlave::start(Cluster::start(1, 1, script).await, 10_000).await;
+        let client = &mut Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+        for (add, scan, width) in [
+            ("HSET", &["HSCAN"][..], 2),
+            ("HSET", &["HSCAN", "NOVALUES"], 1),
+            ("SADD", &["SSCAN"], 1),
+            ("ZADD", &["ZSCAN"], 2),
+        ] {
+            assert_eq!(scan_for_prefix(client, add, scan, width).await, (want.clone(), steps), "{scan:?}");
+        }
     }
 }
 

@@ -1,11 +1,13 @@
 //! Implements the read-only compound actions. Compound writes are in `compound_writes.rs`.
 
 use dkc_kv::operation::stream::StreamId;
-use dkc_kv::operation::{CompoundAct, HashAct, SortedSetAct, StreamAct, StreamStart};
+use dkc_kv::operation::{CollectionScan, CompoundAct, SortedSetAct, StreamAct, StreamStart};
 use dkc_kv::{Key, Value};
 
+use super::collection::scan::ScanRange;
 use super::{ActResult, key_of, misrouted_error};
 use crate::Rows;
+use crate::head::CollectionKind;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
@@ -20,14 +22,24 @@ impl<R: Rows> View<'_, R> {
                 let score = self.sorted_set(key, &SortedSetAct::Score { member: member.clone() })?;
                 Ok(Value::Array(vec![rank, score]))
             }
-            CompoundAct::ScanFields { after, count } => {
-                let mut page = self.hash(key, &HashAct::Scan { after: *after, count: *count })?;
-                if let Value::Array(parts) = &mut page
-                    && let Some(Value::Array(pairs)) = parts.last_mut()
-                {
-                    *pairs = pairs.drain(..).step_by(2).collect();
+            CompoundAct::ScanFields { after, count } => self.scan_hash(
+                self.open(key, CollectionKind::Hash)?,
+                ScanRange::of_all(*after, *count),
+                false,
+            ),
+            CompoundAct::ScanPrefix { scan, after, count, prefix } => {
+                let range = ScanRange { after: *after, count: *count, prefix };
+                match scan {
+                    CollectionScan::Hash | CollectionScan::Fields => self.scan_hash(
+                        self.open(key, CollectionKind::Hash)?,
+                        range,
+                        *scan == CollectionScan::Hash,
+                    ),
+                    CollectionScan::Set => self.scan_set(self.open(key, CollectionKind::Set)?, range),
+                    CollectionScan::SortedSet => {
+                        self.scan_sorted_set(self.open(key, CollectionKind::SortedSet)?, range)
+                    }
                 }
-                Ok(page)
             }
             CompoundAct::ReadStreams { others, starts, count } => {
                 let after = |(name, start): (_, &StreamStart)| match start {

@@ -145,6 +145,7 @@ fn carry_out_compound<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &
         }
         CompoundAct::RankWithScore { .. }
         | CompoundAct::ScanFields { .. }
+        | CompoundAct::ScanPrefix { .. }
         | CompoundAct::ReadStreams { .. }
         | CompoundAct::InspectGroup { .. }
         | CompoundAct::TrackConsumers

@@ -8,6 +8,7 @@ use dkc_kv::{Key, Value};
 
 use super::collection::check_count;
 use super::collection::rows::OpenCollection;
+use super::collection::scan::ScanRange;
 use super::{ActResult, key_of, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
@@ -52,13 +53,7 @@ impl<R: Rows> View<'_, R> {
                 let mut some = self.random_members(open.as_ref(), *seed, count.unwrap_or(1))?;
                 if count.is_some() { Value::texts(some) } else { Value::of(some.pop()) }
             }
-            SetAct::Scan { after, count } => {
-                let (found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
-                let members = Vec::from_iter(found.into_iter().map(|(member, _)| Value::Text(member)));
-                // A scan in a log entry must get the same answer in every release (R1).
-                let ordered = self.cursors.and_then(|_| dkc_kv::in_integer_order(&members));
-                Value::Array(vec![Value::Text(next), Value::Array(ordered.unwrap_or(members))])
-            }
+            SetAct::Scan { after, count } => self.scan_set(open, ScanRange::of_all(*after, *count))?,
             SetAct::Add { .. }
             | SetAct::Remove { .. }
             | SetAct::Pop { .. }
@@ -67,6 +62,14 @@ impl<R: Rows> View<'_, R> {
             | SetAct::CombineInto { .. }
             | SetAct::IntersectionLength { .. } => return misrouted_error(),
         })
+    }
+
+    pub(super) fn scan_set(&self, open: Option<OpenCollection>, range: ScanRange<'_>) -> ActResult<Value, R> {
+        let (found, next) = self.scan_elements(open.as_ref(), range)?;
+        let members = Vec::from_iter(found.into_iter().map(|(member, _)| Value::Text(member)));
+        // A scan in a log entry must get the same answer in every release (R1).
+        let ordered = self.cursors.and_then(|_| dkc_kv::in_integer_order(&members));
+        Ok(Value::Array(vec![Value::Text(next), Value::Array(ordered.unwrap_or(members))]))
     }
 
     fn random_members(

@@ -4,6 +4,7 @@
 //! concurrent writes and of which slaves serve the steps. A scan terminates however many keys a slot has.
 //! It starts over if the namespace changes its layout, because that changes the order of the keys.
 
+pub(super) mod collections;
 mod format;
 pub(super) mod positions;
 

@@ -3,7 +3,7 @@
 
 mod combination;
 pub(super) mod rows;
-mod scan;
+pub(super) mod scan;
 
 use std::collections::BTreeMap;
 

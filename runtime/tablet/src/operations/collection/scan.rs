@@ -41,6 +41,22 @@ const SEARCH_MARGIN: u64 = 128;
 /// Names and values of elements, and the cursor that follows them.
 pub(crate) type ScanStep = (Vec<(Bytes, Bytes)>, Bytes);
 
+/// The arguments of one step.
+#[derive(Clone, Copy)]
+pub(crate) struct ScanRange<'p> {
+    /// The cursor.
+    pub after: u64,
+    pub count: u32,
+    /// Only the names that begin with these bytes are read.
+    pub prefix: &'p [u8],
+}
+
+impl ScanRange<'_> {
+    pub(crate) fn of_all(after: u64, count: u32) -> ScanRange<'static> {
+        ScanRange { after, count, prefix: &[] }
+    }
+}
+
 /// Hashes a name. The result is odd, and has 62 bits so that clients can parse it as a signed integer.
 fn hash(name: &[u8]) -> u64 {
     (xxhash_rust::xxh3::xxh3_64(name) >> 2) | 1
@@ -61,8 +77,7 @@ impl<R: Rows> View<'_, R> {
     pub(crate) fn scan_elements(
         &self,
         open: Option<&OpenCollection>,
-        after: u64,
-        count: u32,
+        ScanRange { after, count, prefix }: ScanRange<'_>,
     ) -> ActResult<ScanStep, R> {
         let Some(open) = open else { return Ok((Vec::new(), Bytes::from_static(b"0"))) };
         let cached =
@@ -74,7 +89,10 @@ impl<R: Rows> View<'_, R> {
         // A scan in a log entry must get the same answer in every release (R1).
         let is_read = self.cursors.is_some();
         let (mut found, mut bytes, mut is_more) = (Vec::new(), 0, false);
-        self.each(open, &[ELEMENT], &from, &mut |name, value| {
+        self.each(open, &[ELEMENT], prefix.max(&from), &mut |name, value| {
+            if !name.starts_with(prefix) {
+                return false;
+            }
             is_more = found.len() == count || bytes >= SCAN_BYTES;
             bytes += name.len() + value.len();
             is_more |= is_read && !found.is_empty() && bytes > PART_MAX_BYTES;

@@ -10,6 +10,7 @@ use dkc_kv::operation::HashAct;
 use dkc_kv::{Fault, Key, Value, decimal, number};
 
 use super::collection::rows::OpenCollection;
+use super::collection::scan::ScanRange;
 use super::{ActResult, fault, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
@@ -49,11 +50,7 @@ impl<R: Rows> View<'_, R> {
                 Value::count(self.field(open.as_ref(), field)?.map_or(0, |value| value.len()))
             }
             HashAct::Scan { after, count } => {
-                let (mut found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
-                if let Some(open) = &open {
-                    found = self.in_order(open, found)?;
-                }
-                Value::Array(vec![Value::Text(next), Value::Array(flatten_pairs(found))])
+                self.scan_hash(open, ScanRange::of_all(*after, *count), true)?
             }
             HashAct::Random { count, with_values, seed } => {
                 let mut some = self.drawn(open.as_ref(), *seed, count.unwrap_or(1))?;
@@ -71,6 +68,24 @@ impl<R: Rows> View<'_, R> {
             | HashAct::Increment { .. }
             | HashAct::IncrementFloat { .. } => return misrouted_error(),
         })
+    }
+
+    pub(super) fn scan_hash(
+        &self,
+        open: Option<OpenCollection>,
+        range: ScanRange<'_>,
+        with_values: bool,
+    ) -> ActResult<Value, R> {
+        let (mut found, next) = self.scan_elements(open.as_ref(), range)?;
+        if let Some(open) = &open {
+            found = self.in_order(open, found)?;
+        }
+        let elements = if with_values {
+            Value::Array(flatten_pairs(found))
+        } else {
+            Value::texts(found.into_iter().map(|(field, _)| field))
+        };
+        Ok(Value::Array(vec![Value::Text(next), elements]))
     }
 
     fn field(&self, open: Option<&OpenCollection>, field: &[u8]) -> Result<Option<Bytes>, R::Error> {

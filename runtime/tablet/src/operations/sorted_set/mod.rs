@@ -11,6 +11,7 @@ use dkc_kv::operation::{AddHow, Condition, SortedSetAct, SortedSetRange};
 use dkc_kv::{Fault, Key, Score, Value};
 
 use super::collection::rows::{EntryCursor, OpenCollection, entry_key};
+use super::collection::scan::ScanRange;
 use super::{ActResult, fault, misrouted_error};
 use crate::Rows;
 use crate::apply::ApplyContext;
@@ -88,15 +89,7 @@ impl<R: Rows> View<'_, R> {
                 }
             }
             SortedSetAct::Scan { after, count } => {
-                let (mut found, next) = self.scan_elements(open.as_ref(), *after, *count)?;
-                let may_sort = self.is_leaders_answer() || !self.tablet.replays(OldRule::OrderOfRows);
-                if may_sort && open.is_some_and(|open| open.head.elements <= ORDERED_SCAN_MAX) {
-                    found.sort_by_key(|(_, score)| encode_score(score_of(score)));
-                }
-                let text = |score: &[u8]| Value::Text(dkc_kv::decimal::score_text(score_of(score)).into());
-                let pairs =
-                    found.iter().flat_map(|(member, score)| [Value::Text(member.clone()), text(score)]);
-                Value::Array(vec![Value::Text(next), Value::Array(pairs.collect())])
+                self.scan_sorted_set(open, ScanRange::of_all(*after, *count))?
             }
             SortedSetAct::Add { .. }
             | SortedSetAct::IncrementBy { .. }
@@ -110,6 +103,21 @@ impl<R: Rows> View<'_, R> {
             | SortedSetAct::MergeInto { .. }
             | SortedSetAct::IntersectionLength { .. } => return misrouted_error(),
         })
+    }
+
+    pub(super) fn scan_sorted_set(
+        &self,
+        open: Option<OpenCollection>,
+        range: ScanRange<'_>,
+    ) -> ActResult<Value, R> {
+        let (mut found, next) = self.scan_elements(open.as_ref(), range)?;
+        let may_sort = self.is_leaders_answer() || !self.tablet.replays(OldRule::OrderOfRows);
+        if may_sort && open.is_some_and(|open| open.head.elements <= ORDERED_SCAN_MAX) {
+            found.sort_by_key(|(_, score)| encode_score(score_of(score)));
+        }
+        let text = |score: &[u8]| Value::Text(dkc_kv::decimal::score_text(score_of(score)).into());
+        let pairs = found.iter().flat_map(|(member, score)| [Value::Text(member.clone()), text(score)]);
+        Ok(Value::Array(vec![Value::Text(next), Value::Array(pairs.collect())]))
     }
 
     fn rank(&self, open: &OpenCollection, member: &Bytes, is_reverse: bool) -> ActResult<Value, R> {
