@@ -10,6 +10,7 @@ use crate::page::Page;
 
 /// The number of words at the start of a key that are compared without a call of `memcmp`.
 const WORDS: usize = 4;
+const WRONG_COUNT: BadBytes = BadBytes { what: "page", at: 0, rule: "its counts of entries are wrong" };
 
 /// A position in a tree.
 #[derive(Debug, Clone, Copy)]
@@ -92,7 +93,7 @@ impl<'a> Search<'a> {
     ) -> Result<(usize, u64), E> {
         let key = match self.target {
             Target::Key(key) => key,
-            Target::Rank(rank) => return Ok(child_with_rank(page, ranks, rank)),
+            Target::Rank(rank) => return Ok(child_with_rank(page, ranks, rank).ok_or(WRONG_COUNT)?),
         };
         // `find` has compared the key with the separators on both sides of its result, which is therefore
         // right unless one of them is cut. A cut separator is greater than every key with a valid mark, so
@@ -131,24 +132,27 @@ fn compare_whole(key: &[u8], sought: &[u8]) -> Ordering {
 }
 
 /// Adds up the children's entries from the nearer end. A rank beyond the last entry is in the last child.
-fn child_with_rank(page: &Page, Ranks { mut first, count }: Ranks, rank: u64) -> (usize, u64) {
+/// Returns `None` if it finds that the counts are damaged.
+fn child_with_rank(page: &Page, Ranks { mut first, count }: Ranks, rank: u64) -> Option<(usize, u64)> {
     let (entries, last) = (page.entries_of_child(), page.length() - 1);
     if let Some(count) = count.filter(|count| rank.saturating_sub(first) > count / 2) {
-        let (mut index, mut start) = (last, first + count - entries(last));
-        while start > rank {
-            index -= 1;
-            start -= entries(index);
+        let mut start = first.checked_add(count)?;
+        for index in (0..=last).rev() {
+            start = start.checked_sub(entries(index))?;
+            if start <= rank {
+                return Some((index, start));
+            }
         }
-        return (index, start);
+        return None;
     }
     for index in 0..last {
-        let next = first + entries(index);
+        let next = first.checked_add(entries(index))?;
         if rank < next {
-            return (index, first);
+            return Some((index, first));
         }
         first = next;
     }
-    (last, first)
+    Some((last, first))
 }
 
 /// Returns the index of the child that holds a key, in an inner page with cut separators.
@@ -195,10 +199,23 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::page::Child;
 
     /// Generates keys that end around each word, and mostly differ only there.
     fn keys() -> impl Strategy<Value = Vec<u8>> {
         (0..40_usize, vec(0..2_u8, 0..6)).prop_map(|(common, rest)| [vec![1; common], rest].concat())
+    }
+
+    #[test]
+    fn a_search_by_rank_reports_counts_that_disagree() {
+        let find = |entries: [u64; 2], count, rank| {
+            let children = entries.map(|entries| Child { number: 1, entries, bytes: 0 }.encode());
+            let page = Page::new(1, &[(b"", &children[0]), (b"m", &children[1])]);
+            child_with_rank(&page, Ranks { first: 1, count }, rank)
+        };
+        assert_eq!([1, 7, 8, 99].map(|rank| find([7, 3], Some(10), rank).unwrap().0), [0, 0, 1, 1]);
+        assert_eq!([find([1, 1], Some(10), 7), find([7, 30], Some(10), 7)], [None, None]);
+        assert_eq!(find([u64::MAX, 3], None, 7), None);
     }
 
     proptest! {
