@@ -1,5 +1,5 @@
 //! Manages the files of the log. Segments in use are named `<generation>.seg`. Spare files, named
-//! `spare-<n>.seg`, are zero-filled or recycled files that are ready to become the next segment.
+//! `spare-<n>.seg`, are new or recycled files that are ready to become the next segment.
 //!
 //! *Invariant:* a file gets a segment's name only after a header of that generation is durable. It gets the
 //! name by a rename, after which the directory is synced. The content of a spare file is never read.
@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use dkc_base::ordering::Order;
+use nix::fcntl::posix_fallocate;
 use parking_lot::{Condvar, Mutex};
 
 use super::format;
@@ -116,7 +117,7 @@ impl SegmentFile {
 
     /// Writes zeros from `offset` to the end, so that the remains of a torn round are never read as records.
     pub(crate) fn clear_from(&self, offset: u32) -> io::Result<()> {
-        fill_with_zeros(&self.file, u64::from(offset), self.header.segment_bytes, || Ok(()))?;
+        fill_with_zeros(&self.file, u64::from(offset), self.header.segment_bytes, || Ok(true))?;
         self.file.sync_data()
     }
 }
@@ -165,7 +166,7 @@ struct PoolState {
     spares: VecDeque<Spare>,
     spares_created: u64,
     is_spare_wanted: bool,
-    /// True while a caller is blocked until a spare is ready. The spare is then filled without pauses.
+    /// True while the writer is blocked until a spare is ready. The spare then gets no further zeros.
     is_awaited: bool,
     is_closing: bool,
     problem: Option<String>,
@@ -339,10 +340,13 @@ impl SegmentPool {
         Ok(SegmentFile { header, path, file })
     }
 
+    /// Reserves the space of a spare, and then writes zeros into it until the writer needs it. Zeros spare
+    /// each later sync an update of the file's extents, but that is not worth a stall of all writes.
     fn make_spare(&self, bytes: u64) -> io::Result<PathBuf> {
         let path = self.new_spare_path();
         let unfinished = path.with_extension("seg.tmp");
         let filled = File::create(&unfinished).and_then(|file| {
+            posix_fallocate(&file, 0, bytes as i64)?;
             fill_with_zeros(&file, 0, bytes, || self.let_others_sync(&file))?;
             file.sync_all()
         });
@@ -353,18 +357,19 @@ impl SegmentPool {
         Ok(path)
     }
 
-    /// Throttles the filling of a new spare, and is called after each chunk.
+    /// Throttles the filling of a new spare, and is called after each chunk. Returns whether to go on.
     ///
     /// Flushing a whole segment at once would stall every log on the disk. So this syncs each chunk
-    /// separately. Unless a caller is waiting for the spare, it then pauses for as long as the sync took.
-    fn let_others_sync(&self, file: &File) -> io::Result<()> {
+    /// separately, and then pauses for as long as the sync took.
+    fn let_others_sync(&self, file: &File) -> io::Result<bool> {
         let started = Instant::now();
         file.sync_data()?;
-        let mut state = self.state.lock();
-        if !state.is_awaited && !state.is_closing {
+        let (mut state, has_time) =
+            (self.state.lock(), |state: &PoolState| !state.is_awaited && !state.is_closing);
+        if has_time(&state) {
             self.changed.wait_for(&mut state, started.elapsed());
         }
-        Ok(())
+        Ok(has_time(&state))
     }
 
     fn new_spare_path(&self) -> PathBuf {
@@ -400,11 +405,12 @@ impl SegmentPool {
     }
 }
 
+/// Ends early if `goes_on` returns false after a chunk.
 fn fill_with_zeros(
     file: &File,
     from: u64,
     to: u64,
-    mut after_each: impl FnMut() -> io::Result<()>,
+    mut goes_on: impl FnMut() -> io::Result<bool>,
 ) -> io::Result<()> {
     let zeros = vec![0; ZERO_BYTES.min(to.saturating_sub(from) as usize)];
     let mut at = from;
@@ -414,7 +420,9 @@ fn fill_with_zeros(
             file.write_all_at(part, at)?;
             at += part.len() as u64;
         }
-        after_each()?;
+        if !goes_on()? {
+            break;
+        }
     }
     Ok(())
 }
@@ -431,5 +439,24 @@ mod tests {
         check(1 << 30, 100 << 30, 1 << 30);
         check(1 << 30, 800 << 20, 50 << 20);
         check(1 << 30, 0, 16 << 10);
+    }
+
+    #[test]
+    fn a_segment_that_the_writer_waits_for_has_all_its_space_but_few_written_zeros() {
+        use std::os::unix::fs::MetadataExt;
+        const BYTES: u64 = 32 << 20;
+        let written_bytes = || -> u64 {
+            let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
+            counts.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse().unwrap()
+        };
+        let (directory, before) = (tempfile::tempdir().unwrap(), written_bytes());
+        let (pool, _) = SegmentPool::open(directory.path(), BYTES).unwrap();
+        let segment =
+            pool.new_segment(SegmentHeader { generation: 1, salt: 2, segment_bytes: BYTES }).unwrap();
+        assert!(written_bytes() - before < BYTES / 8);
+        assert!(segment.file.metadata().unwrap().blocks() * 512 >= BYTES);
+        let mut bytes = Vec::new();
+        SegmentFile::open(&segment.path).unwrap().read_all(&mut bytes).unwrap();
+        assert!(bytes[HEADER_BYTES..] == vec![0; BYTES as usize - HEADER_BYTES]);
     }
 }
