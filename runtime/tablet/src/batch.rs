@@ -79,18 +79,22 @@ pub struct EntryTerms {
 impl Batch {
     /// Encodes the batch as a log entry without the leader's settings (`EntryTerms`).
     pub fn encode(&self) -> Bytes {
-        self.encode_as(FORMAT)
+        self.encode_as(FORMAT, &[])
     }
 
-    fn encode_as(&self, format: u8) -> Bytes {
-        let items_bytes = self.items.iter().map(|item| ITEM_TYPICAL_BYTES + item.write.payload_bytes());
+    fn encode_as(&self, format: u8, encoded: &[Option<Bytes>]) -> Bytes {
+        let items =
+            self.items.iter().zip(encoded.iter().map(Option::as_deref).chain(std::iter::repeat(None)));
+        let items_bytes = items.clone().map(|(item, encoded)| {
+            ITEM_TYPICAL_BYTES + encoded.map_or_else(|| item.write.payload_bytes(), <[u8]>::len)
+        });
         let mut out = BytesMut::with_capacity(17 + items_bytes.sum::<usize>());
         out.put_u8(format);
         out.put_u64(self.now_ms);
         out.put_u32(self.epoch);
         out.put_u32(self.items.len() as u32);
-        for item in &self.items {
-            encode_item(item, &mut out);
+        for (item, encoded) in items {
+            encode_item(item, encoded, &mut out);
         }
         out.freeze()
     }
@@ -110,11 +114,12 @@ impl Batch {
     /// Encodes the batch together with the leader's settings, with which every replica must apply it. An
     /// empty batch carries only the level that it starts.
     pub fn encode_with_terms(mut self, terms: EntryTerms) -> Bytes {
-        self.to_entry(terms)
+        self.to_entry(terms, &[])
     }
 
-    /// Like [`Batch::encode_with_terms`], but leaves the batch as it was.
-    pub fn to_entry(&mut self, terms: EntryTerms) -> Bytes {
+    /// Like [`Batch::encode_with_terms`], but leaves the batch as it was. `encoded` may have the bytes of the
+    /// first items' writes, which are then only copied.
+    pub fn to_entry(&mut self, terms: EntryTerms, encoded: &[Option<Bytes>]) -> Bytes {
         let EntryTerms { value_max_bytes, has_budget, starts } = terms;
         // The terms travel as an extra item. An empty batch must stay empty, because that is the signal for
         // background work.
@@ -123,7 +128,7 @@ impl Batch {
             let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
             self.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: has_budget, write });
         }
-        let entry = self.encode_as(starts.map_or(FORMAT, |level| level as u8));
+        let entry = self.encode_as(starts.map_or(FORMAT, |level| level as u8), encoded);
         self.items.pop();
         entry
     }
@@ -135,12 +140,12 @@ impl Batch {
 
     /// Encodes the empty batch that starts [`Capability::BASELINE`].
     pub fn encode_start(now_ms: u64) -> Bytes {
-        Batch { now_ms, ..Batch::default() }.encode_as(Capability::BASELINE.state_format() as u8)
+        Batch { now_ms, ..Batch::default() }.encode_as(Capability::BASELINE.state_format() as u8, &[])
     }
 
     /// Encodes an empty batch, after which the tablet [sets its clock back](crate::Tablet::set_clock_back).
     pub fn encode_setting_clock_back(now_ms: u64) -> Bytes {
-        Batch { now_ms, ..Batch::default() }.encode_as(FORMAT_SETTING_CLOCK_BACK)
+        Batch { now_ms, ..Batch::default() }.encode_as(FORMAT_SETTING_CLOCK_BACK, &[])
     }
 
     /// Returns whether an encoded entry sets the clock back.
@@ -199,7 +204,7 @@ impl Batch {
     }
 }
 
-fn encode_item(item: &Item, out: &mut BytesMut) {
+fn encode_item(item: &Item, encoded_write: Option<&[u8]>, out: &mut BytesMut) {
     let mut marks = 0;
     if item.is_retry {
         marks |= MARK_RETRY;
@@ -213,7 +218,10 @@ fn encode_item(item: &Item, out: &mut BytesMut) {
         out.put_u64(item.sequence);
         out.put_u64(item.answered_below);
     }
-    codec::encode_write(&item.write, out);
+    match encoded_write {
+        Some(bytes) => out.put_slice(bytes),
+        None => codec::encode_write(&item.write, out),
+    }
 }
 
 fn decode_item(reader: &mut Reader<'_>) -> Result<Item, BadBytes> {

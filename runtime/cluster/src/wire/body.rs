@@ -123,6 +123,11 @@ impl Request {
         codec::encode_command(&self.command, out);
     }
 
+    /// Returns the encoded command in a body that [`Request::decode`] has accepted.
+    pub fn command_in(body: &Bytes) -> Bytes {
+        body.slice(REQUEST_HEAD_BYTES..)
+    }
+
     /// Decodes a request. Its keys and values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Request, BadBody> {
         require_bytes(&body, REQUEST_HEAD_BYTES, "request")?;

@@ -19,7 +19,6 @@ use crate::limits::BATCH_BYTES_MAX;
 use crate::respond::write_refusal;
 use crate::tuning::QUEUE_ROOM_MAX;
 use crate::write::lock_queue::LockSignals;
-use crate::write::propose::size_bytes;
 use crate::write::queued::{AdmittedWrite, QueuedWrite};
 use crate::write::split_fence::SplitFence;
 use crate::write::unlogged::ReadCheck;
@@ -55,7 +54,7 @@ impl Group {
     /// Queues a write for the next entry. If the queue is full, the answer is `Busy` at once. Every replica
     /// must apply the entry, so a write is refused if a server's release is too old for it.
     pub fn write(&self, write: QueuedWrite) {
-        match self.admit(&write.item, 0) {
+        match self.admit(&write, 0) {
             Ok(reservation) => self.enqueue(AdmittedWrite::new(write, reservation)),
             Err(answer) => write.respond.send(answer),
         }
@@ -66,9 +65,9 @@ impl Group {
     pub fn write_run(&self, writes: impl Iterator<Item = QueuedWrite>) {
         let (mut run, mut bytes, mut has_ended) = (Vec::with_capacity(writes.size_hint().0), 0, false);
         for write in writes {
-            bytes += size_bytes(&write.item.write);
+            bytes += write.size_bytes();
             has_ended |= !run.is_empty() && bytes > BATCH_BYTES_MAX;
-            match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item, run.len()) } {
+            match if has_ended { Err(Answer::Busy) } else { self.admit(&write, run.len()) } {
                 Ok(reservation) => run.push(AdmittedWrite::new(write, reservation)),
                 Err(answer) => {
                     has_ended = true;
@@ -94,7 +93,8 @@ impl Group {
     ///
     /// `before` is the number of earlier writes of its run. They are not queued yet, but count towards the
     /// queue's limit.
-    fn admit(&self, Item { write, is_retry, .. }: &Item, before: usize) -> Result<WriteReservation, Answer> {
+    fn admit(&self, queued: &QueuedWrite, before: usize) -> Result<WriteReservation, Answer> {
+        let Item { write, is_retry, .. } = &queued.item;
         if let Some(answer) = self.answer_while_stopped() {
             return Err(answer);
         }
@@ -118,12 +118,12 @@ impl Group {
         if let Some(refusal) = self.transport.refusal_of(write.capability()) {
             return Err(Answer::Refused(refusal));
         }
-        let bytes = size_bytes(write);
+        let bytes = queued.size_bytes();
         if write.step().is_some_and(TransactionStep::is_cleanup) {
             return Ok(self.tuning.write_budget.overdraw(bytes));
         }
-        let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
-        self.tuning.write_budget.take(bytes).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)
+        let length = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
+        self.tuning.write_budget.take(bytes).filter(|_| self.tuning.has_room(length)).ok_or(Answer::Busy)
     }
 
     fn enqueue(&self, queued: AdmittedWrite) {

@@ -21,9 +21,14 @@ pub(crate) struct ProposedEntry<'p> {
 }
 
 impl ProposedBatches {
-    /// Encodes a batch, and keeps it for [`Self::decode`].
-    pub(crate) fn encode(&self, mut batch: Batch, terms: EntryTerms) -> ProposedEntry<'_> {
-        let bytes = batch.to_entry(terms);
+    /// Encodes a batch with [`Batch::to_entry`], and keeps it for [`Self::decode`].
+    pub(crate) fn encode(
+        &self,
+        mut batch: Batch,
+        terms: EntryTerms,
+        encoded: Vec<Option<Bytes>>,
+    ) -> ProposedEntry<'_> {
+        let bytes = batch.to_entry(terms, &encoded);
         // An empty batch carries no terms.
         if bytes.len() <= ENTRY_MAX_BYTES && !batch.items.is_empty() {
             self.0.lock().push((bytes.clone(), batch, terms));
@@ -74,7 +79,7 @@ mod tests {
             Batch { now_ms: 1, epoch: 1, items: vec![item] }
         };
         let batches = ProposedBatches::default();
-        let (applied, lost) = (batches.encode(batch("a"), terms), batches.encode(batch("b"), terms));
+        let [applied, lost] = ["a", "b"].map(|name| batches.encode(batch(name), terms, Vec::new()));
         let of_other_leader = batch("c").encode_with_terms(terms);
         assert_eq!(batches.decode(&of_other_leader).unwrap(), (batch("c"), Some(terms)));
         assert_eq!(batches.decode(&applied.bytes).unwrap(), (batch("a"), Some(terms)));

@@ -59,7 +59,7 @@ impl Group {
         let QueuedRead { read, epoch, reply_is_bounded, until, respond, .. } = read;
         let item =
             Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write: read.logged()? };
-        self.write(QueuedWrite { item, epoch, until, reply_is_bounded, respond });
+        self.write(QueuedWrite { item, encoded: None, epoch, until, reply_is_bounded, respond });
         None
     }
 }

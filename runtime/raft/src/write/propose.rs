@@ -19,10 +19,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::Answer;
-use dkc_kv::{Operations, Reply, Value, WATCH_LOST, Write};
+use dkc_kv::{Operations, Reply, Value, WATCH_LOST};
 use dkc_platform::blocking::run_off_runtime_if_large;
 use dkc_platform::clock::grid;
 use dkc_platform::histogram::Histogram;
@@ -49,7 +50,7 @@ use super::split_fence::{Permit, SplitFence};
 use super::unlogged::ReadCheck;
 use super::{clock_lead, memcached_limit};
 use crate::hibernate::Hibernation;
-use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
+use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::{Machine, Raft};
 use crate::replication::log_ends::LogEnds;
 use crate::respond::{ReplySender, answer_with, limit_answer_size, write_refusal};
@@ -112,6 +113,8 @@ type PendingReplies = Vec<PendingWriteReply>;
 /// The caller that waits for one write of a proposed entry.
 struct PendingWriteReply {
     respond: ReplySender,
+    /// See [`QueuedWrite::encoded`].
+    encoded: Option<Bytes>,
     until: Instant,
     reply_is_bounded: bool,
     /// False for the later writes of a run.
@@ -382,6 +385,8 @@ impl Proposer {
             if taken.is_empty() {
                 return 0;
             }
+            // The evaluation has replaced some of the writes.
+            taken.iter_mut().for_each(|write| write.encoded = None);
             self.hibernation.touch();
         }
         let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
@@ -393,7 +398,8 @@ impl Proposer {
         let applied = match self.read_check.confirm(unlogged).await {
             Some(outcomes) => Ok(ApplyOutcome::Batch(outcomes)),
             None => {
-                let entry = self.machine.proposed.encode(batch, terms);
+                let encoded = Vec::from_iter(taken.iter_mut().map(|write| write.encoded.take()));
+                let entry = self.machine.proposed.encode(batch, terms, encoded);
                 propose_after(&self.raft, Proposal(entry.bytes.clone()), deadline, after).await
             }
         };
@@ -574,13 +580,20 @@ fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> (Batch, Pen
     let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(writes + 1) };
     let mut taken = PendingReplies::with_capacity(writes);
     let mut take = |write: QueuedWrite, reservation, begins_request| {
-        let QueuedWrite { item, until, reply_is_bounded, respond, .. } = write;
+        let QueuedWrite { item, encoded, until, reply_is_bounded, respond, .. } = write;
         // The writes of a run have the same deadline, so they expire together.
         if until <= now || !respond.claim() {
             respond.send(Answer::Busy);
         } else {
             batch.items.push(item);
-            taken.push(PendingWriteReply { respond, until, reply_is_bounded, begins_request, reservation });
+            taken.push(PendingWriteReply {
+                respond,
+                encoded,
+                until,
+                reply_is_bounded,
+                begins_request,
+                reservation,
+            });
         }
     };
     for first in waiting.drain(..count) {
@@ -611,18 +624,13 @@ async fn wait_until(at: Option<Instant>) {
     }
 }
 
-/// Returns an upper bound of the bytes that a write adds to an entry.
-pub(crate) fn size_bytes(write: &Write) -> usize {
-    ITEM_REST_MAX_BYTES + write.payload_bytes()
-}
-
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use dkc_base::ids::NAME_MAX_BYTES;
     use dkc_kv::operation::{Act, Operation, Operations};
     use dkc_kv::{
         Adjustment, Command, Delta, Expiry, Initial, KEY_MAX_BYTES, Key, StoreMode, VALUE_MAX_BYTES_LIMIT,
+        Write,
     };
     use dkc_tablet::Item;
     use proptest::prelude::*;
@@ -631,6 +639,11 @@ mod tests {
     use crate::limits::ENTRY_MAX_BYTES;
     use crate::respond::WriteClaim;
     use crate::write_budget::WriteBudget;
+
+    fn size_bytes(write: &Write) -> usize {
+        let item = Item { session: 1, sequence: 1, answered_below: 0, is_retry: false, write: write.clone() };
+        QueuedWrite::new(item, 1, Instant::now(), ReplySender::nobody()).size_bytes()
+    }
 
     fn reservation_for(write: &Write) -> WriteReservation {
         WriteBudget::new(0).take(size_bytes(write)).expect("nothing else is there")
@@ -643,10 +656,7 @@ mod tests {
         let until = if is_late { Instant::now() } else { Instant::now() + Duration::from_secs(60) };
         let item = Item { session: 1, sequence, answered_below: 0, is_retry: false, write };
         let (reservation, respond) = (reservation_for(&item.write), ReplySender::nobody());
-        AdmittedWrite::new(
-            QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond },
-            reservation,
-        )
+        AdmittedWrite::new(QueuedWrite::new(item, 1, until, respond), reservation)
     }
 
     fn check(sizes: &[(usize, bool)], want_batches: &[&[u64]]) {

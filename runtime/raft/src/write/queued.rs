@@ -1,16 +1,20 @@
 //! Defines the writes that wait for a log entry.
 
+use bytes::Bytes;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_cluster::wire::Answer;
 use dkc_tablet::Item;
 use tokio::time::Instant;
 
+use crate::limits::ITEM_REST_MAX_BYTES;
 use crate::respond::ReplySender;
 use crate::write_budget::WriteReservation;
 
 /// A write, with its deadline and the destination of its answer.
 pub struct QueuedWrite {
     pub item: Item,
+    /// The bytes from which the write was decoded. The entry copies them instead of encoding it again.
+    pub encoded: Option<Bytes>,
     /// The tablet's epoch in the ring map under which the write was admitted.
     pub epoch: u32,
     /// The caller's deadline.
@@ -18,6 +22,19 @@ pub struct QueuedWrite {
     /// If true, a reply larger than `REPLY_BOUNDED_MAX_BYTES` is replaced by its size.
     pub reply_is_bounded: bool,
     pub respond: ReplySender,
+}
+
+impl QueuedWrite {
+    /// Returns a write whose reply may have any size.
+    pub fn new(item: Item, epoch: u32, until: Instant, respond: ReplySender) -> QueuedWrite {
+        QueuedWrite { item, encoded: None, epoch, until, reply_is_bounded: false, respond }
+    }
+
+    /// Returns an upper bound of the bytes that the write adds to an entry.
+    pub(crate) fn size_bytes(&self) -> usize {
+        ITEM_REST_MAX_BYTES
+            + self.encoded.as_ref().map_or_else(|| self.item.write.payload_bytes(), Bytes::len)
+    }
 }
 
 /// An admitted write, with its reservation in the memory budget.

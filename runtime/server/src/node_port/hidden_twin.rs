@@ -34,7 +34,7 @@ pub(crate) async fn refusal(group: Arc<Group>, request: Request, until: Instant)
     } else {
         let write = Write::Operations(Box::new(TransactionStep::Conclude(None).at(key)));
         let item = Item { session, sequence, answered_below, is_retry, write };
-        group.write(QueuedWrite { item, epoch, until, reply_is_bounded, respond });
+        group.write(QueuedWrite { item, encoded: None, epoch, until, reply_is_bounded, respond });
     }
     match answer.await.unwrap_or(Answer::Unknown) {
         Answer::Reply(_) | Answer::TooLarge { .. } if is_read => Answer::Busy,

@@ -33,6 +33,8 @@ use crate::transactions::Coordinator;
 
 /// The longest timeout that a request can have. A longer one is shortened to this.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+/// A larger frame is not kept for the log entry, because its write would then be in memory twice.
+const REUSED_FRAME_MAX_BYTES: usize = 64 * 1024;
 
 /// The reads from one batch of frames, by group.
 pub(crate) type Reads = BTreeMap<GroupId, (Arc<Group>, Vec<QueuedRead>)>;
@@ -125,7 +127,7 @@ impl Requests {
         following: &mut FollowingReads,
     ) {
         let mut respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
-        let mut request = Request::decode(frame.body);
+        let mut request = Request::decode(frame.body.clone());
         if let Ok(request) = &request {
             following.attach(request.write_id(), &mut respond);
         }
@@ -136,7 +138,7 @@ impl Requests {
             return connection.sender.close(&unknown.to_string());
         }
         match self.access(connection, frame.group).admit(request, |request| request) {
-            Ok(request) => self.route(frame.group, request, witnessed_term, connection, respond, reads),
+            Ok(request) => self.route(&frame, request, witnessed_term, connection, respond, reads),
             Err(answer) => respond.send(answer),
         }
     }
@@ -222,7 +224,7 @@ impl Requests {
         items.iter().for_each(|item| self.count_write(&item.write));
         let (until, responds) = (request_deadline(timeout_ms), responds(items.len()));
         let responds = responds.map(|respond| respond.accepting_no_entry(accepts_no_entry(connection)));
-        let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
+        let queued = |(item, respond)| QueuedWrite::new(item, epoch, until, respond);
         if let Some((_, group)) = target {
             let run = items.into_iter().zip(responds).map(queued);
             group.write_run(run);
@@ -297,13 +299,14 @@ impl Requests {
 
     fn route(
         &self,
-        id: GroupId,
+        frame: &Frame,
         request: Request,
         witnessed_term: Option<u64>,
         connection: &Connection,
         respond: ReplySender,
         reads: &mut Reads,
     ) {
+        let id = frame.group;
         let group = match self.check(id, request.epoch, std::slice::from_ref(&request.command)) {
             Ok(group) => group,
             Err(answer) => return respond.send(answer),
@@ -338,9 +341,12 @@ impl Requests {
                 self.count_write(&write);
                 let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, .. } =
                     request;
+                // A frame may lack the source of a script.
+                let encoded = (frame.body.len() <= REUSED_FRAME_MAX_BYTES && !write.has_script())
+                    .then(|| Request::command_in(&frame.body));
                 let item = Item { session, sequence, answered_below, is_retry, write };
                 let respond = respond.accepting_no_entry(accepts_no_entry(connection));
-                let write = QueuedWrite { item, epoch, until, reply_is_bounded, respond };
+                let write = QueuedWrite { item, encoded, epoch, until, reply_is_bounded, respond };
                 group.write(write);
             }
         }

@@ -143,7 +143,7 @@ pub(crate) fn queued(
 ) -> QueuedWrite {
     let Ticket { session, sequence, answered_below, is_retry } = ticket;
     let item = Item { session, sequence, answered_below, is_retry, write: Write::Operations(Box::new(step)) };
-    QueuedWrite { item, epoch, until, reply_is_bounded: false, respond }
+    QueuedWrite::new(item, epoch, until, respond)
 }
 
 pub(crate) async fn propose(

@@ -74,7 +74,7 @@ pub async fn submit(member: &Member, write: Write) -> Option<Answer> {
     let (respond, until) = (respond.accepting_no_entry(true), Instant::now() + ASK_MAX);
     {
         let _inside = process.enter();
-        group.write(QueuedWrite { item, epoch, until, reply_is_bounded: false, respond });
+        group.write(QueuedWrite::new(item, epoch, until, respond));
     }
     tokio::time::timeout(ASK_MAX, answered).await.ok()?.ok()
 }

@@ -35,7 +35,7 @@ async fn crowd(leader: &Member) {
             let item = Item { session, sequence: 1, answered_below: 1, is_retry: false, write: zero() };
             let ((respond, answered), until) = (ReplySender::task(), Instant::now() + PHASE);
             let _inside = process.enter();
-            group.write(QueuedWrite { item, epoch, until, reply_is_bounded: false, respond });
+            group.write(QueuedWrite::new(item, epoch, until, respond));
             answered
         });
         for answer in futures::future::join_all(answers).await {

@@ -40,7 +40,7 @@ impl Leader {
         let reservation = WriteBudget::new(0).take(write.payload_bytes()).unwrap();
         let item = Item { session: 0, sequence, answered_below: 0, is_retry: false, write };
         let ((respond, answer), until) = (ReplySender::task(), Instant::now() + HOUR);
-        let queued = QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond };
+        let queued = QueuedWrite::new(item, 1, until, respond);
         self.waiting.push(AdmittedWrite::new(queued, reservation));
         answer
     }

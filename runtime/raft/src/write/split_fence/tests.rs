@@ -84,7 +84,7 @@ impl Leader {
             let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
             let (respond, answer) = ReplySender::task();
             answers.push(answer);
-            QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond }
+            QueuedWrite::new(item, 1, until, respond)
         }));
         async move { tokio::time::timeout(LIMIT, try_join_all(answers)).await.unwrap().unwrap() }
     }
