@@ -202,7 +202,12 @@ pub fn encode_write(write: &Write, out: &mut BytesMut) {
             out.put_u8(tag::LAYOUT);
             put_packed(&stored_forms::note_of_layout(write), out);
         }
-        Write::LoadTable { key, table } => {
+        Write::LoadTable { key, table, keeps_existing: true } => {
+            out.put_u8(tag::ADD_TABLE);
+            put_key(key, out);
+            put_bytes(table, out);
+        }
+        Write::LoadTable { key, table, keeps_existing: false } => {
             out.put_u8(tag::OPERATIONS);
             Operations::of_table(key, table).encode(out);
         }
@@ -434,6 +439,9 @@ impl Reader<'_> {
             tag::NOTIFY => Write::Notify { namespace: self.namespace()?, events: KeyEvents::decode(self)? },
             tag::STANDBY | tag::LAYOUT => {
                 stored_forms::write_of_standby(unpack(&self.bytes()?, "standby write")?)?
+            }
+            tag::ADD_TABLE => {
+                Write::LoadTable { key: self.key()?, table: self.bytes()?, keeps_existing: true }
             }
             tag::WIN => Write::Win { key: self.key()?, version: self.u64()? },
             tag::EFFECTS => Write::Effects(Box::new(Effects {

@@ -313,6 +313,9 @@ pub enum Write {
         key: Key,
         /// The encoded records.
         table: Bytes,
+        /// Whether the tablet must decline the table if one of its keys exists. The leader checks that, and
+        /// logs the write without this condition, so it needs no state format.
+        keeps_existing: bool,
     },
 }
 
@@ -502,7 +505,7 @@ impl Write {
             }
             Write::Standby(write) => change::packed_bytes(write),
             Write::Layout(write) => change::packed_bytes(write) + stored_forms::LAYOUT_WRAPPER_MAX_BYTES,
-            Write::LoadTable { key, table } => Operations::of_table(key, table).payload_bytes(),
+            Write::LoadTable { key, table, .. } => Operations::of_table(key, table).payload_bytes(),
             _ => 0,
         }
     }
@@ -561,7 +564,7 @@ impl Write {
         let of_actions = match self {
             Write::Effects(effects) => effects.operations.capability().max(Capability::Scripts),
             Write::Operations(all) => all.capability(),
-            Write::LoadTable { key, table } => Operations::of_table(key, table).capability(),
+            Write::LoadTable { key, table, .. } => Operations::of_table(key, table).capability(),
             _ => Capability::Basic,
         };
         match self {
@@ -582,7 +585,9 @@ impl Write {
 
     /// Returns whether the leader must evaluate this write and propose its [`Effects`] instead.
     pub fn needs_evaluation(&self) -> bool {
-        let Write::Operations(all) = self else { return false };
+        let Write::Operations(all) = self else {
+            return matches!(self, Write::LoadTable { keeps_existing: true, .. });
+        };
         all.record_to_read().is_some() || (all.has(Act::needs_evaluation) && all.step().is_none())
     }
 

@@ -23,6 +23,7 @@ pub(crate) const EFFECTS: u8 = 26;
 pub(crate) const NOTIFY: u8 = 27;
 pub(crate) const STANDBY: u8 = 28;
 pub(crate) const LAYOUT: u8 = 29;
+pub(crate) const ADD_TABLE: u8 = 30;
 
 pub(crate) const SET: u8 = 1;
 pub(crate) const ADD: u8 = 2;

@@ -226,10 +226,12 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             Write::Layout(layout) => self.change_layout(layout)?.to_reply(),
             Write::Standby(standby) => return self.standby(standby).map(Some),
             _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
-            Write::LoadTable { key, table } if self.tablet.replays(OldRule::NoTables) => {
+            // Only the leader's evaluation checks this condition.
+            Write::LoadTable { keeps_existing: true, .. } => crate::table::DECLINED,
+            Write::LoadTable { key, table, .. } if self.tablet.replays(OldRule::NoTables) => {
                 return self.operations(&dkc_kv::Operations::of_table(key, table));
             }
-            Write::LoadTable { key, table } => self.load_table(&key.namespace, table)?,
+            Write::LoadTable { key, table, .. } => self.load_table(&key.namespace, table)?,
             Write::Operations(all) => return self.operations(all),
             _ => self.plain_write(write)?,
         };

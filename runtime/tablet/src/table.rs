@@ -1,4 +1,4 @@
-//! Encodes a *table*, a sorted run of string records that a restore loads with one write.
+//! Encodes a *table*, a sorted run of string records that a restore or an import loads with one write.
 //!
 //! ```text
 //! table    record…, in the order of slots and then of keys
@@ -12,7 +12,8 @@ use dkc_kv::{Reply, Value};
 /// The reply if all records were stored.
 pub const LOADED: Reply = Reply::Value(Value::Integer(1));
 /// The reply if the tablet cannot take this table and has stored nothing of it.
-pub const DECLINED: Reply = Reply::Value(Value::Integer(0));
+pub const DECLINED: Reply = Reply::Value(DECLINED_VALUE);
+pub(crate) const DECLINED_VALUE: Value = Value::Integer(0);
 /// The reply of a tablet that takes no tables yet, which a server of the previous release can have.
 pub const UNSUPPORTED: Reply = Reply::Value(Value::NilArray);
 

@@ -121,9 +121,8 @@ pub(crate) async fn run(
     let is_default = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
     let place = if is_default { String::new() } else { format!(" in {target}") };
     let before = if may_evict { evicted_count(session, server, &evicting).await } else { None };
-    let stored =
-        import_records(session, Import::new(server, &args, existing), &mut source, total, &place, pipe_room)
-            .await;
+    let import = Import::new(server, &args, existing).await?;
+    let stored = import_records(session, import, &mut source, total, &place, pipe_room).await;
     let mut evicted =
         if may_evict { count_evictions(session, server, &evicting, before).await } else { None };
     // The eviction's word has accepted them.

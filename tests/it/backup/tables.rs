@@ -1,4 +1,4 @@
-//! A restore loads small strings as tables.
+//! A restore and an import load small strings as tables.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,8 @@ fn record(number: u64) -> String {
 fn exported(loopback: &Loopback, cluster: &str) -> BTreeSet<String> {
     let file = loopback.stage.state().join(format!("{cluster}.jsonl"));
     loopback.ok(&format!("data export -n {cluster} --to {}", file.display()));
-    let text = std::fs::read_to_string(file).unwrap();
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::remove_file(file).unwrap();
     text.lines().filter(|line| line.starts_with(r#"{"key""#)).map(String::from).collect()
 }
 
@@ -61,5 +62,27 @@ fn a_restore_loads_tables_that_survive_a_crash_of_all_servers() {
 
     loopback.wait_until_running();
     assert!(exported(&loopback, "c0") == wanted);
+    loopback.ok("check cluster -n c0 --data");
+}
+
+#[test]
+fn an_import_loads_tables_and_keeps_the_keys_that_exist() {
+    let loopback = Loopback::running(3);
+    let file = loopback.stage.state().join("records.jsonl");
+    std::fs::write(&file, (0..KEYS).map(record).collect::<String>()).unwrap();
+    let import =
+        |options: &str| loopback.ok(&format!("data import -n c0 {} --yes {options}", file.display()));
+    let writes = || (0..3).map(|server| writes_of(&loopback, server)).sum::<u64>();
+    // Only the tablet of this key declines a table, and only in the last batch.
+    loopback.ok("data set -n c0 k9999 mine");
+    let report = import("--keep-existing");
+    assert!(report.contains("1 kept as they were"), "{report}");
+    assert!(loopback.ok("data get -n c0 k9999").contains("mine"));
+    let (kept, before) = (exported(&loopback, "c0"), writes());
+    assert!(kept.len() as u64 == KEYS && before < KEYS / 4, "{} keys, {before} writes", kept.len());
+
+    import("--confirm c0");
+    assert!(writes() - before < KEYS / 10);
+    assert_eq!(exported(&loopback, "c0").difference(&kept).count(), 1);
     loopback.ok("check cluster -n c0 --data");
 }

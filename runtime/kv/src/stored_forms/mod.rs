@@ -66,7 +66,7 @@ pub(crate) fn write_of_operations(stored: Operations) -> Write {
         (
             Some([(_, TABLE_VERSION)]),
             [Operation { act: Act::Key(KeyAct::Restore { content: Content::String(table), .. }), .. }],
-        ) => Write::LoadTable { table: table.clone(), key: stored.key },
+        ) => Write::LoadTable { table: table.clone(), key: stored.key, keeps_existing: false },
         _ => Write::Operations(Box::new(stored)),
     }
 }

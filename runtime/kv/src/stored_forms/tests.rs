@@ -25,7 +25,7 @@ fn bytes_of(command: &Command) -> Bytes {
 
 #[test]
 fn a_table_and_a_layout_have_the_forms_of_older_writes() {
-    let load = Write::LoadTable { key: key(), table: "rows".into() };
+    let load = Write::LoadTable { key: key(), table: "rows".into(), keeps_existing: false };
     assert!(!load.only_frees() && !load.needs_evaluation() && !load.may_lack_effect());
     let watched_version = b"\xfe\xff\xff\xff\xff\xff\xff\xff\x3f";
     assert!(bytes_of(&Command::Write(load)).windows(9).any(|bytes| bytes == watched_version));

@@ -374,13 +374,15 @@ impl Proposer {
             terms.value_max_bytes = terms.value_max_bytes.min(memcached_max_bytes);
         }
         let (mut large_answers, mut unlogged, mut doubts) = (Vec::new(), None, Vec::new());
+        let mut has_fence = false;
         if batch.items.iter().any(|item| item.needs_evaluation()) {
             self.machine.prefetch_batch(&batch).await;
             doubts.extend(batch.items.iter().map(Item::watches_in_doubt));
             let first;
-            EvaluatedBatch { first, batch, large_answers, unlogged } = self.evaluator.evaluate(batch).await;
+            EvaluatedBatch { first, batch, large_answers, unlogged, has_fence } =
+                self.evaluator.evaluate(batch).await;
             doubts.drain(..first);
-            let rest = taken.split_off(first + batch.items.len());
+            let rest = taken.split_off(first + batch.items.len() - usize::from(has_fence));
             taken.drain(..first).chain(rest).for_each(|left_out| left_out.respond.send(Answer::Busy));
             if taken.is_empty() {
                 return 0;
@@ -389,7 +391,7 @@ impl Proposer {
             taken.iter_mut().for_each(|write| write.encoded = None);
             self.hibernation.touch();
         }
-        let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
+        let (count, mut large_answers) = (taken.len(), large_answers.into_iter());
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
         let commands: usize = batch.items.iter().map(|item| item.write.command_count()).sum();
@@ -405,7 +407,8 @@ impl Proposer {
         };
         self.lock_signals.entries.fetch_sub(records, Ordering::SeqCst);
         let answers: Vec<Answer> = match applied {
-            Ok(ApplyOutcome::Batch(outcomes)) if outcomes.len() == count => {
+            Ok(ApplyOutcome::Batch(mut outcomes)) if outcomes.len() == count + usize::from(has_fence) => {
+                outcomes.truncate(count);
                 self.latency.record(started.elapsed(), commands as u64);
                 // The tablet reports `NotHere` for the writes at the end that exceeded the entry's memory
                 // budget. If it took any earlier write, all trailing `NotHere` outcomes become `Busy`, so

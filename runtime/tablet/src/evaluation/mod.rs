@@ -17,7 +17,7 @@ mod no_effect;
 mod reuse;
 mod spread_check;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 #[cfg(test)]
 mod tests_of_consumers;
 #[cfg(test)]
@@ -45,6 +45,7 @@ use crate::apply::ApplyContext;
 use crate::erased_rows::{AnyRows, RowError, with_any_rows};
 use crate::operations::{abort_text, join_answers};
 use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
+use crate::table::DECLINED_VALUE;
 use crate::watches::is_token;
 use crate::{Batch, Item, Outcome, Rows, Tablet};
 
@@ -117,6 +118,8 @@ pub struct EvaluatedBatch {
     pub large_answers: Vec<Option<Value>>,
     /// Present if the items may be answered without a log entry.
     pub unlogged: Option<UnloggedResult>,
+    /// Whether `batch` ends with an extra item that has no sender, and only ties it to its log index (S1).
+    pub has_fence: bool,
 }
 
 /// The result of a batch that changes nothing. Like a read, it may be sent only after the leader has
@@ -245,6 +248,7 @@ impl Evaluation {
         let mut batch_usage = EvaluationFacts::default();
         let mut is_reusable = !needs_entry && !Mutant::RehearsalSkipsWrites.is_active();
         let (mut items, mut large_answers, mut outcomes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut has_fence = false;
         for (place, item) in batch.items.iter().enumerate() {
             if context.must_defer(item) || !leader.takes_more(&items) {
                 break;
@@ -253,6 +257,31 @@ impl Evaluation {
             outcomes.push(Outcome::Unknown);
             let item = &*item.with_watches_resolved(context.tablet);
             let operations = match &item.write {
+                Write::LoadTable { key, table, keeps_existing: true } => {
+                    (needs_entry, is_reusable) = (true, false);
+                    has_fence = context.admit(item)? == Verdict::Apply
+                        && context.has_only_new_keys(&key.namespace, table)?;
+                    if has_fence {
+                        let write = Write::LoadTable {
+                            key: key.clone(),
+                            table: table.clone(),
+                            keeps_existing: false,
+                        };
+                        items.push(Item { write, ..*item });
+                        let fence = item.with_effects(self.index, key, Vec::new(), None);
+                        items.push(Item {
+                            session: 0,
+                            sequence: 0,
+                            answered_below: 0,
+                            is_retry: false,
+                            ..fence
+                        });
+                    } else {
+                        items.push(item.with_effects(self.index, key, Vec::new(), Some(DECLINED_VALUE)));
+                    }
+                    // The copy lacks the table's records and its reply, so no later item can be evaluated.
+                    break;
+                }
                 Write::Operations(operations) if item.write.needs_evaluation() => operations,
                 _ => {
                     if !Mutant::RehearsalSkipsWrites.is_active() {
@@ -316,7 +345,7 @@ impl Evaluation {
             let state = EvaluatedState { batch: batch.clone(), tablet: self.tablet, changes, outcomes };
             *self.slot.lock() = Some(Box::new(state));
         }
-        Ok(EvaluatedBatch { first: 0, batch, large_answers, unlogged })
+        Ok(EvaluatedBatch { first: 0, batch, large_answers, unlogged, has_fence })
     }
 }
 

@@ -12,7 +12,7 @@ use crate::rows::write_changes;
 
 const INDEX: u64 = 7;
 
-pub(super) struct Lines;
+pub(crate) struct Lines;
 
 fn split_args(line: &str) -> Vec<Bytes> {
     line.split_whitespace().map(|word| word.to_owned().into()).collect()

@@ -81,6 +81,20 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(LOADED)
     }
 
+    /// Returns whether the table is valid, and none of its keys exists.
+    pub(crate) fn has_only_new_keys(&self, namespace: &Namespace, table: &Bytes) -> Result<bool, R::Error> {
+        let Some(mut all) = self.place_records(namespace, table) else { return Ok(false) };
+        self.find_new_keys(&mut all)?;
+        // An expired or flushed key may still have its row.
+        for placed in all.iter().filter(|placed| !placed.is_new) {
+            let key = Key { namespace: namespace.clone(), bytes: table.slice_ref(placed.record.key) };
+            if self.view().find_without_value(&key)?.live().is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Returns `None` unless all records are complete, in order, within the limits and in this tablet.
     fn place_records<'t>(&self, namespace: &Namespace, mut table: &'t [u8]) -> Option<Vec<PlacedRecord<'t>>> {
         let mut all: Vec<PlacedRecord<'t>> = Vec::new();

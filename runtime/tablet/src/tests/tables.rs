@@ -5,6 +5,8 @@ use dkc_cluster::ring::{SlotId, slot_of};
 use proptest::prelude::*;
 
 use super::*;
+use crate::evaluation::Evaluation;
+use crate::evaluation::tests::Lines;
 use crate::table::{DECLINED, LOADED, TableRecord, UNSUPPORTED};
 
 fn encoded(sets: &[Write]) -> Bytes {
@@ -15,6 +17,10 @@ fn encoded(sets: &[Write]) -> Bytes {
         TableRecord { key: &key.bytes, value, flags: *flags, expires_at_ms }.encode(&mut table);
     }
     table.freeze()
+}
+
+fn load(key: Key, table: Bytes, keeps_existing: bool) -> Write {
+    Write::LoadTable { key, table, keeps_existing }
 }
 
 fn sorted(mut sets: Vec<Write>) -> Vec<Write> {
@@ -56,7 +62,7 @@ proptest! {
         after in other_writes(),
     ) {
         let sets = sorted(records.into_iter().map(set_until).collect());
-        let [loaded, written] = [vec![dkc_kv::Write::LoadTable { key: k("a"), table: encoded(&sets) }], sets].map(|writes| {
+        let [loaded, written] = [vec![load(k("a"), encoded(&sets), false)], sets].map(|writes| {
             let mut replica = Replica::new();
             replica.tablet.start_with_next_batch(Capability::LargeElements);
             replica.at(10, &earlier);
@@ -68,6 +74,35 @@ proptest! {
         });
         prop_assert_eq!(loaded, written);
     }
+
+    #[test]
+    fn a_table_that_keeps_existing_keys_is_loaded_only_if_an_add_of_each_would_succeed(
+        numbers in proptest::collection::btree_set(0..60_u8, 1..40),
+        earlier in other_writes(),
+        before in other_writes(),
+    ) {
+        let sets = sorted(numbers.iter().map(|number| set_until((*number, None))).collect());
+        let [mut replica, mut oracle] = [(); 2].map(|()| {
+            let mut replica = Replica::new();
+            replica.tablet.start_with_next_batch(Capability::BASELINE);
+            replica.at(10, &earlier);
+            replica
+        });
+        let adds = numbers.iter().map(|number| store(&name(*number), StoreMode::Add, "v", Expiry::Never));
+        let added = oracle.at(20, &Vec::from_iter(before.iter().cloned().chain(adds)));
+        let are_new = !added[before.len()..].contains(&Outcome::Reply(Reply::NotStored));
+
+        let writes = before.iter().cloned().chain([load(k("a"), encoded(&sets), true), set("later", "1")]);
+        let items = writes.map(|write| Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write });
+        let batch = Batch { now_ms: 20, epoch: replica.tablet.state.epoch, items: items.collect() };
+        let evaluated = Evaluation::new(&replica.tablet, &batch, 7).run(&replica.rows, &batch, &Lines).unwrap();
+        let logged = Batch::decode(&evaluated.batch.encode()).unwrap();
+        prop_assert!(!logged.is_void_at(7) && logged.is_void_at(8));
+        prop_assert!(logged.items.iter().all(|item| !item.needs_evaluation()));
+        prop_assert_eq!(logged.items.len(), before.len() + 1 + usize::from(evaluated.has_fence));
+        let outcomes = replica.at(20, &Vec::from_iter(logged.items.into_iter().map(|item| item.write)));
+        prop_assert_eq!(&outcomes[before.len()], &Outcome::Reply(if are_new { LOADED } else { DECLINED }));
+    }
 }
 
 #[test]
@@ -78,10 +113,7 @@ fn a_table_that_the_tablet_cannot_take_stores_nothing() {
     let slots = SlotId(0)..=slot_of(&key.namespace, &key.bytes);
     replica.tablet = Tablet::open(&replica.rows, VALUE_MAX_BYTES, slots).unwrap();
     let check = |replica: &mut Replica, table: Bytes, reply: Reply, keys: usize| {
-        assert_eq!(
-            replica.at(1, &[dkc_kv::Write::LoadTable { key: key.clone(), table }]),
-            [Outcome::Reply(reply)]
-        );
+        assert_eq!(replica.at(1, &[load(key.clone(), table, false)]), [Outcome::Reply(reply)]);
         assert_eq!(replica.rows_of(KIND_DATA), keys);
     };
     let valid = encoded(&sets[..2]);

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
+use dkc_archive::table_load::TableLoader;
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, ImportGuard};
 
@@ -16,6 +17,7 @@ pub(super) struct Import<'s> {
     pub existing: Existing,
     /// The namespace of the present batch, which is one of the target's Redis databases.
     pub namespace: Namespace,
+    tables: TableLoader,
     guard: Option<ImportGuard>,
     /// The last record's key already existed and was kept, so its continuation records are skipped.
     is_kept: bool,
@@ -26,8 +28,20 @@ pub(super) struct Import<'s> {
 }
 
 impl<'s> Import<'s> {
-    pub(crate) fn new(server: &'s mut Server, args: &'s Args, existing: Existing) -> Import<'s> {
-        Import {
+    pub(crate) async fn new(
+        server: &'s mut Server,
+        args: &'s Args,
+        existing: Existing,
+    ) -> Result<Import<'s>, CommandError> {
+        let reply = server.request_control(&ControlRequest::Ring, BATCH_TIMEOUT).await;
+        let tables = match reply.map_err(CommandError::now_unchanged)? {
+            ControlReply::Ring(Some(ring)) => {
+                TableLoader::new(ring.tablets.iter().map(|place| place.last_slot))
+            }
+            _ => TableLoader::default(),
+        };
+        Ok(Import {
+            tables,
             namespace: server.namespace.clone(),
             server,
             args,
@@ -37,7 +51,7 @@ impl<'s> Import<'s> {
             own_keys: HashSet::new(),
             stored: 0,
             kept: 0,
-        }
+        })
     }
 
     /// Stores a batch. It may call `meanwhile` while the server works.
@@ -51,13 +65,14 @@ impl<'s> Import<'s> {
             records.drain(..continuing);
         }
         let mut meanwhile = Some(meanwhile);
+        let mut meanwhile = || meanwhile.take().into_iter().for_each(|work| work());
         while !records.is_empty() {
             let (count, replaces) = match self.existing {
                 Existing::Reported => self.leading_run(&records),
                 existing => (records.len(), existing == Existing::Replaced),
             };
             let rest = records.split_off(count);
-            self.send(records, replaces, || meanwhile.take().into_iter().for_each(|work| work())).await?;
+            self.send(records, replaces, &mut meanwhile).await?;
             records = rest;
         }
         Ok(())
@@ -80,27 +95,25 @@ impl<'s> Import<'s> {
 
     async fn send(
         &mut self,
-        records: Vec<ExportedRecord>,
+        mut records: Vec<ExportedRecord>,
         replaces: bool,
-        meanwhile: impl FnOnce(),
+        meanwhile: &mut dyn FnMut(),
     ) -> Result<(), CommandError> {
-        let (stored, count, last) =
-            (self.stored, records.len(), records.last().map(|record| record.key.clone()));
-        let request =
-            ControlRequest::guarded_import(self.namespace.clone(), records, !replaces, self.guard.take());
-        let kept = match self.server.request_while(&request, BATCH_TIMEOUT, meanwhile).await {
-            Ok(ControlReply::Imported { kept }) => kept,
-            Ok(ControlReply::ImportedGuarded { kept, guard }) => {
-                self.guard = Some(guard);
-                kept
-            }
-            Ok(other) => return Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
-            Err(error) => {
-                return Err(error
-                    .now(format!("{stored} records are stored, and perhaps some of the next {count}"))
-                    .next(self.repeat_advice()));
-            }
-        };
+        let (count, last, guard) =
+            (records.len(), records.last().map(|it| it.key.clone()), self.guard.take());
+        if let Some(load) = self.tables.tables_of(&self.namespace, &records, !replaces) {
+            let reply = self.request(&load.request, count, meanwhile).await?;
+            self.tables.remove_loaded(load, &reply, &mut records);
+        }
+        let mut kept = Vec::new();
+        if !records.is_empty() {
+            let request = ControlRequest::guarded_import(self.namespace.clone(), records, !replaces, guard);
+            (kept, self.guard) = match self.request(&request, count, meanwhile).await? {
+                ControlReply::Imported { kept } => (kept, None),
+                ControlReply::ImportedGuarded { kept, guard } => (kept, Some(guard)),
+                other => return Err(CommandError::bug(format!("unexpected reply to an import: {other:?}"))),
+            };
+        }
         for key in &kept {
             self.own_keys.remove(&self.hash(key));
         }
@@ -108,6 +121,19 @@ impl<'s> Import<'s> {
         self.kept += kept.len() as u64;
         self.stored += (count - kept.len()) as u64;
         Ok(())
+    }
+
+    /// Sends a request that stores some of the next `count` records.
+    async fn request(
+        &mut self,
+        request: &ControlRequest,
+        count: usize,
+        meanwhile: &mut dyn FnMut(),
+    ) -> Result<ControlReply, CommandError> {
+        self.server.request_while(request, BATCH_TIMEOUT, meanwhile).await.map_err(|error| {
+            let state = format!("{} records are stored, and perhaps some of the next {count}", self.stored);
+            error.now(state).next(self.repeat_advice())
+        })
     }
 
     /// Returns the line that repeats this import. `Server::with_scope` adds any namespace but the default.

@@ -12,13 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
-use dkc_base::ordering::{Gather, Order};
+use dkc_base::ordering::Gather;
 use dkc_cluster::control::{
     Blob, ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, ImportGuard,
     NodeStatus, RoleStatus, SnapshotPage, SnapshotPart, packed,
 };
 use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
-use dkc_cluster::ring::SlotId;
 use dkc_inventory::planning::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::{Limit, Policy};
@@ -33,7 +32,7 @@ use super::overlap::store_overlapping;
 use super::servers::{ANSWER_TIMEOUT, Servers};
 use crate::hosts::fleet::ControlClient;
 use dkc_archive::parallel::read_chunks;
-use dkc_archive::table_load::TableLoad;
+use dkc_archive::table_load::TableLoader;
 use dkc_archive::twins::BackupTwins;
 use dkc_archive::{
     ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, Chunk, ChunkBatches, KeyCounter,
@@ -51,8 +50,6 @@ pub(super) const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
 const COUNT_ATTEMPTS_MAX: u32 = 60;
 pub(super) const RESTORE_RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The batches that are only imported after the cluster has taken no table. Each attempt sends a batch twice.
-const BATCHES_WITHOUT_TABLES: u32 = 32;
 /// The number of servers that record the time of a backup, so that it survives the loss of some of them.
 const BACKUP_RECORDERS: usize = 5;
 
@@ -428,14 +425,12 @@ pub(super) struct BatchImporter<'s, 'a> {
     /// The keys that were not stored because they exist.
     kept: RefCell<Vec<Blob>>,
     guard: Cell<Option<ImportGuard>>,
-    /// The last slot of each tablet in ascending order, or nothing if the importer sends no tables.
-    last_slots: Vec<SlotId>,
-    batches_until_tables: Cell<u32>,
+    tables: RefCell<TableLoader>,
 }
 
 impl<'s, 'a> BatchImporter<'s, 'a> {
     pub(super) fn new(steps: &'s Servers<'a>, total: u64) -> Self {
-        let (idle_clients, stored, guard, last_slots, batches_until_tables) = Default::default();
+        let (idle_clients, stored, guard, tables) = Default::default();
         BatchImporter {
             steps,
             idle_clients,
@@ -444,19 +439,16 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
             is_beside_applications: false,
             kept: RefCell::default(),
             guard,
-            last_slots,
-            batches_until_tables,
+            tables,
         }
     }
 
-    /// Makes the importer send small strings as tables. If a tablet splits later, it declines a table that
-    /// crosses the new boundary.
+    /// Makes the importer send small strings as tables.
     async fn use_tables(&mut self) {
         if let Ok(ControlReply::Ring(Some(ring))) =
             self.steps.ask_any(&ControlRequest::Ring, ANSWER_TIMEOUT).await
         {
-            self.last_slots = ring.tablets.iter().map(|place| place.last_slot).collect();
-            self.last_slots.order();
+            self.tables = TableLoader::new(ring.tablets.iter().map(|place| place.last_slot)).into();
         }
     }
 
@@ -525,18 +517,11 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         records: &mut Vec<ExportedRecord>,
         meanwhile: &dyn Fn(),
     ) {
-        let pause = self.batches_until_tables.get();
-        self.batches_until_tables.set(pause.saturating_sub(1));
-        if pause > 0 || self.last_slots.is_empty() {
-            return;
-        }
-        let Some(load) = TableLoad::new(namespace, records, &self.last_slots) else { return };
+        let Some(load) = self.tables.borrow_mut().tables_of(namespace, records, false) else { return };
         let Ok(mut client) = self.client_for(0).await else { return };
         let Ok(reply) = client.ask_while(&load.request, PAGE_TIMEOUT, meanwhile).await else { return };
         self.idle_clients.borrow_mut().push(client);
-        if !load.remove_loaded(&reply, records) {
-            self.batches_until_tables.set(BATCHES_WITHOUT_TABLES);
-        }
+        self.tables.borrow_mut().remove_loaded(load, &reply, records);
     }
 
     async fn client_for(&self, attempt: u32) -> Result<ControlClient, String> {
