@@ -139,6 +139,7 @@ fn listen<P: Protocol<Statistics: Default>>(
         is_atomic: is_atomic.clone(),
         orders_by_slot: shared.at_start.orders_by_slot(pair),
         reach: shared.reach.clone(),
+        joint_transactions: Default::default(),
         outage: Default::default(),
         users_outage: Default::default(),
         upstream: upstream.clone(),

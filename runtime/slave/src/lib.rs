@@ -122,6 +122,7 @@ mod handler;
 mod handover;
 mod host_limits;
 mod host_needs;
+mod joint_transactions;
 mod keepalive;
 mod key_access;
 mod keys;

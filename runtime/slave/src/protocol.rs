@@ -27,6 +27,7 @@ pub(crate) use crate::command_target::{CommandTarget, Fetch};
 use crate::credentials::Credentials;
 use crate::emulation::PairEmulation;
 use crate::handover::Handover;
+use crate::joint_transactions::JointTransactions;
 use crate::memory::{Memory, MemoryShare};
 use crate::outage::Outage;
 use crate::output::Output;
@@ -360,6 +361,7 @@ pub(crate) struct Service<P: Protocol> {
     pub is_atomic: Arc<AtomicBool>,
     /// Whether a pipeline keeps its order only within each slot.
     pub orders_by_slot: bool,
+    pub joint_transactions: Arc<JointTransactions>,
     pub outage: Outage,
     /// An outage of the tablet that stores the users.
     pub users_outage: Outage,

@@ -1,5 +1,6 @@
 //! The log entries that pipelines cost on real servers, and the replies that show their order.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::RangeInclusive;
@@ -303,6 +304,31 @@ fn a_pipeline_over_all_tablets_takes_the_entries_of_one_transaction() {
         (format!("HSET h{n} f v\r\nHLEN h{n}\r\nEXPIRE h{n} 9999\r\n"), ":1\r\n:1\r\n:1\r\n".into())
     });
     bench.check(9, 1..=100, mixture);
+}
+
+#[test]
+fn the_pipelines_of_many_clients_over_the_same_keys_each_take_effect_once() {
+    const CLIENTS: usize = 12;
+    const ROUNDS: usize = 15;
+    const KEYS: usize = 20;
+    let bench = Bench::new(without_time_limits(3, 3), Protocol::Redis);
+    let pipeline: String = (0..KEYS).map(|key| format!("INCR count{key}\r\n")).collect();
+    let run_client = || {
+        let mut application = Application::connect(&bench.listen);
+        let round = |_| {
+            let first = application.line(&pipeline);
+            Vec::from_iter([first].into_iter().chain((1..KEYS).map(|_| application.line(""))))
+        };
+        Vec::from_iter((0..ROUNDS).map(round))
+    };
+    let rounds: Vec<Vec<String>> = std::thread::scope(|scope| {
+        let clients = [(); CLIENTS].map(|()| scope.spawn(run_client));
+        clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
+    });
+    let want = BTreeSet::from_iter((1..=CLIENTS * ROUNDS).map(|count| format!(":{count}\r\n")));
+    for key in 0..KEYS {
+        assert_eq!(BTreeSet::from_iter(rounds.iter().map(|replies| replies[key].clone())), want, "{key}");
+    }
 }
 
 #[test]

@@ -17,26 +17,24 @@
 //! *Invariant:* a command fails only for a reason of its own. If a transaction is refused, its commands run
 //! separately. If it reaches its deadline, the commands whose keys are unreachable fail, and the others run.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::TabletId;
 use dkc_cluster::wire::REPLY_BOUNDED_MAX_BYTES;
-use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Command, Key, Operation, Operations};
-use dkc_router::{Call, Placement, RouteError};
+use dkc_kv::Command;
+use dkc_router::{Call, RouteError};
 use dkc_tablet::transactions::spans_slots;
 
 use super::lanes::Execution;
 use super::large_replies::ValueReservation;
+use super::unreachable::{PROBE_TIMEOUT, find_unreachable};
 use super::window::IN_FLIGHT_MAX_BYTES;
 use crate::batch::combined;
+use crate::joint_transactions::NotJoined;
 use crate::protocol::{Outcome, Protocol};
 
 /// A transaction takes two rounds of replication, so writes are combined only if they would take more.
 const ROUNDS_OF_A_TRANSACTION: usize = 2;
-/// How long a key may take to answer a probe after a command has already waited for its whole deadline.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the commands of a transaction have not run.
 enum Setback {
@@ -183,10 +181,23 @@ impl<P: Protocol> Execution<'_, '_, P> {
     async fn as_transaction(&self, positions: &[usize], reads: &[usize]) -> Result<Vec<Outcome>, Setback> {
         let commands = Vec::from_iter(positions.iter().map(|place| self.command(*place)));
         let reply_is_bounded = positions.iter().all(|place| self.calls[*place].reply_is_bounded);
-        let call = Call { reply_is_bounded, ..Call::from(combined::transaction(&commands)) };
-        let (outcome, of_reads) = match call.command {
-            Command::Read(_) => (self.read(call, commands.len()).await, Vec::new()),
-            Command::Write(_) => self.write_then_read(call, positions, reads).await,
+        let call = || Call { reply_is_bounded, ..Call::from(combined::transaction(&commands)) };
+        let first = call();
+        let (outcome, of_reads) = match first.command {
+            Command::Read(_) => (self.read(first, commands.len()).await, Vec::new()),
+            Command::Write(_) if self.connection.may_join(&first.command) => {
+                self.note_writes(positions);
+                let joined = Box::pin(self.connection.join(first.command)).await;
+                self.note_writes(positions);
+                match joined {
+                    Ok(outcome) => (outcome, Vec::new()),
+                    Err(NotJoined::Declined) => {
+                        Box::pin(self.write_then_read(call(), positions, reads)).await
+                    }
+                    Err(NotJoined::TimedOut) => return Err(Setback::Unreachable),
+                }
+            }
+            Command::Write(_) => self.write_then_read(first, positions, reads).await,
         };
         let is_writing_one_slot = commands[0].namespace().tag_hash().is_some()
             && commands.iter().all(|command| matches!(command, Command::Write(_)));
@@ -214,29 +225,11 @@ impl<P: Protocol> Execution<'_, '_, P> {
         }
     }
 
-    /// Reads one key of each command in each of its tablets, and removes the commands for which that takes
-    /// longer than `timeout`. Returns their errors.
+    /// Removes the commands whose keys do not answer within `timeout`, and returns their errors.
     async fn fail_unreachable(&self, rest: &mut Vec<usize>, timeout: Duration) -> Outcomes {
-        let service = self.connection.service;
-        let (placement, mut places, mut probes) = (service.router.placement(), Vec::new(), Vec::new());
-        for place in rest.iter() {
-            for key in key_in_each_tablet(self.command(*place), placement.as_ref()) {
-                let exists =
-                    Operation { key: key.bytes, act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
-                let probe = Operations::one(key.namespace, exists).into_command();
-                probes.push(Call { reply_is_bounded: true, ..Call::from(probe) });
-                places.push(*place);
-            }
-        }
-        let outcomes = service.router.execute_within(timeout, probes).await;
-        let is_unreachable =
-            |(_, outcome): &(usize, Outcome)| matches!(outcome, Err(RouteError::Unreachable { .. }));
-        let failed: BTreeMap<usize, Outcome> =
-            places.into_iter().zip(outcomes).filter(is_unreachable).collect();
-        if !failed.is_empty() {
-            service.outage.note(service.router.deadline());
-            rest.retain(|place| !failed.contains_key(place));
-        }
+        let commands = Vec::from_iter(rest.iter().map(|place| (*place, self.command(*place))));
+        let failed = find_unreachable(self.connection.service, &commands, timeout).await;
+        rest.retain(|place| !failed.contains_key(place));
         failed.into_iter().collect()
     }
 
@@ -276,11 +269,4 @@ impl<P: Protocol> Execution<'_, '_, P> {
         };
         positions.chunk_by(continues).collect()
     }
-}
-
-fn key_in_each_tablet(command: &Command, placement: Option<&Placement>) -> impl Iterator<Item = Key> {
-    let named = command.operations().into_iter().flat_map(Operations::named_keys);
-    let named = named.map(|bytes| Key { namespace: command.namespace().clone(), bytes: bytes.clone() });
-    let keys = named.chain(command.key().cloned());
-    BTreeMap::from_iter(keys.map(|key| (placement.map(|it| it.tablet_of(&key)), key))).into_values()
 }

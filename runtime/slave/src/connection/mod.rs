@@ -9,6 +9,7 @@ mod backlog;
 mod fallback;
 mod in_order;
 mod interrupt;
+mod joining;
 mod lanes;
 pub(super) mod large_replies;
 mod multi_get;
@@ -20,6 +21,7 @@ mod sending;
 mod socket;
 mod stores;
 mod touches;
+mod unreachable;
 mod upstream_first;
 mod window;
 
@@ -443,6 +445,12 @@ impl<P: Protocol> Connection<'_, P> {
         }
         if stores::may_share_a_frame(&self.service.router, &calls) {
             return Box::pin(stores::execute(&self.service.router, calls)).await;
+        }
+        if let [call] = &calls[..]
+            && self.may_join(&call.command)
+            && let Some(outcome) = Box::pin(self.join_or_probe(&call.command)).await
+        {
+            return vec![outcome];
         }
         self.route(calls).await
     }

@@ -16,6 +16,7 @@ mod extremes;
 mod failed_watch;
 mod flush;
 mod geo;
+mod joint_transactions;
 mod like_redis;
 mod order;
 mod pairs;
