@@ -63,6 +63,18 @@ struct State {
     split: PendingSplits,
 }
 
+impl State {
+    /// Returns `Some(None)` if the row does not exist, and `None` if only the engine knows it.
+    #[inline]
+    fn find(&self, row: HashedRow<'_>) -> Option<Option<(Bytes, Origin)>> {
+        let (value, origin) = match self.memtable.get(row) {
+            Some(value) => (value, Origin::ThisProcess),
+            None => (self.cache.get(row)?, Origin::Unknown),
+        };
+        Some(value.map(|value| (value, origin)))
+    }
+}
+
 /// A row that was neither in the memtable nor in the cache.
 #[derive(Clone)]
 pub struct CacheMiss {
@@ -439,14 +451,10 @@ impl TabletStore {
         before_engine: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<Option<(Bytes, Origin)>, StorageError> {
         self.inner.rows_visited.fetch_add(1, Ordering::Relaxed);
-        let from_disk = |value: Option<Bytes>| value.map(|value| (value, Origin::Unknown));
-        let found = self.find_in_memory(row, |state, row| match state.memtable.find(row) {
-            Some(value) => Some(value.clone().map(|value| (value, Origin::ThisProcess))),
-            None => state.cache.get(row).map(from_disk),
-        });
-        found?.or_else(|miss| {
+        let found = self.find_in_memory(row, State::find)?;
+        found.or_else(|miss| {
             before_engine()?;
-            self.get_from_engine(&miss).map(from_disk)
+            Ok(self.get_from_engine(&miss)?.map(|value| (value, Origin::Unknown)))
         })
     }
 
@@ -512,7 +520,7 @@ impl TabletStore {
         &self,
         row: &[u8],
     ) -> Result<Result<Option<Bytes>, CacheMiss>, StorageError> {
-        self.find_in_memory(row, |state, row| state.memtable.get(row).or_else(|| state.cache.get(row)))
+        Ok(self.find_in_memory(row, State::find)?.map(|found| found.map(|(value, _)| value)))
     }
 
     /// Calls `find` if the group is readable, and turns its `None` into a miss.

@@ -346,11 +346,8 @@ impl Page {
         match edit {
             PageEdit::Splice(range, new) => self.splice(range.clone(), new),
             PageEdit::Overwrite(at, value) => {
-                let (before, rest) = self.bytes().split_at(*at);
-                let mut bytes = Vec::with_capacity(self.bytes().len());
-                for part in [before, value, &rest[value.len()..]] {
-                    bytes.extend_from_slice(part);
-                }
+                let mut bytes = self.bytes().to_vec();
+                overwrite(&mut bytes, *at, value);
                 Page { buffer: Buffer::Own(bytes), length: self.length }
             }
         }
