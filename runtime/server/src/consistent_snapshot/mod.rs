@@ -162,7 +162,11 @@ impl ConsistentSnapshots {
     }
 
     async fn try_take(&self, ring: &RingMap, id: u64) -> Result<Vec<SnapshotPart>, SnapshotFailure> {
-        let _ = tokio::time::timeout(drain_limit(id), self.round(ring, Step::Drain, id)).await;
+        let drained = tokio::time::timeout(drain_limit(id), self.round(ring, Step::Drain, id)).await;
+        // A server without a part of the other snapshot would pause its writes for nothing.
+        if drained.iter().flatten().any(|(_, answer)| matches!(answer, Err(SnapshotFailure::InUse))) {
+            return Err(SnapshotFailure::InUse);
+        }
         let taken = self.round(ring, Step::Take, id).await;
         let mut parts: Vec<(SnapshotRange, NodeId)> = Vec::new();
         let mut failures = Vec::new();
