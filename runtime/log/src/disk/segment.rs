@@ -340,8 +340,8 @@ impl SegmentPool {
         Ok(SegmentFile { header, path, file })
     }
 
-    /// Reserves the space of a spare, and then writes zeros into it until the writer needs it. Zeros spare
-    /// each later sync an update of the file's extents, but that is not worth a stall of all writes.
+    /// Reserves the space of a spare, and then writes zeros into it until the writer needs it. The zeros
+    /// make later syncs cheaper, because the file's extents no longer change. That is not worth a stall.
     fn make_spare(&self, bytes: u64) -> io::Result<PathBuf> {
         let path = self.new_spare_path();
         let unfinished = path.with_extension("seg.tmp");

@@ -1,4 +1,5 @@
-//! Decides which transactions of a connection run together with those of others (`joint_transactions.rs`).
+//! Decides whether a connection's transaction may share a commit with the transactions of other connections.
+//! `joint_transactions.rs` executes those that may.
 
 use dkc_kv::{Command, Write};
 use dkc_router::AdmitValue;

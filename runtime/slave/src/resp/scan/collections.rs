@@ -2,8 +2,8 @@
 //! with that prefix.
 //!
 //! Such a step runs outside a batch, because a server of 0.5.0 would refuse a whole frame for it. The first
-//! step of a scan stays in its batch. It is the only one for a small collection, and so the one that clients
-//! pipeline.
+//! step of a scan ignores the prefix and stays in its batch, so that pipelined scans of small collections,
+//! which finish in one step, still share their round trips.
 
 use std::sync::Arc;
 
