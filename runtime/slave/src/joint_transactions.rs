@@ -24,8 +24,8 @@ use tokio::sync::oneshot;
 
 use crate::outage::Outage;
 
-/// A joint transaction locks its keys, so it must stay short.
-const OPERATIONS_MAX: usize = 4096;
+/// A transaction that the slave forms must stay short, because it locks its keys.
+pub(crate) const OPERATIONS_MAX: usize = 4096;
 /// From 128 KiB on, a coordinator waits for locks beyond the deadline. The outcome would then be unknown.
 const PAYLOAD_MAX_BYTES: usize = 127 * 1024;
 /// A larger transaction runs alone, because too few would fit together.
@@ -38,11 +38,17 @@ const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A namespace, and tablets in ascending order.
 type Scope = (Namespace, Vec<TabletId>);
 
+/// The permission for one transaction to join others.
+pub(crate) struct Admission {
+    scope: Scope,
+    payload_bytes: usize,
+}
+
 /// Why a transaction has had no effect, and is left to its connection.
 #[derive(Clone, Copy)]
 pub(crate) enum NotJoined {
-    /// It must run alone.
-    Declined,
+    /// Its joint transaction was refused or rolled back, so it must run alone.
+    Refused,
     /// Its joint transaction has waited for the whole deadline, perhaps for another member's key.
     TimedOut,
 }
@@ -68,29 +74,32 @@ struct Member {
 }
 
 impl JointTransactions {
-    /// Executes a transaction that writes, watches no key and needs no evaluation.
-    pub(crate) async fn execute(
-        self: &Arc<Self>,
-        router: &Router,
-        operations: Box<Operations>,
-    ) -> Result<Outcome, NotJoined> {
+    /// Returns `None` if the transaction should run alone. It must write, and need no watch or evaluation.
+    pub(crate) fn admit(&self, router: &Router, operations: &Operations) -> Option<Admission> {
         let payload_bytes = operations.payload_bytes();
         let may_join = payload_bytes <= MEMBER_MAX_BYTES && !self.outage.is_recent();
-        let placement = router.placement().filter(|_| may_join).ok_or(NotJoined::Declined)?;
+        let placement = router.placement().filter(|_| may_join)?;
         let namespace = operations.key.namespace.clone();
         let tablet_of = |bytes| placement.tablet_of(&Key { namespace: namespace.clone(), bytes });
         let mut tablets = Vec::from_iter(operations.all.iter().map(|it| tablet_of(it.key.clone())));
         tablets.sort_unstable();
         tablets.dedup();
+        let scope = (namespace, tablets);
+        let is_quiet =
+            self.queues.lock().get_mut(&scope).is_some_and(|queue| std::mem::take(&mut queue.is_quiet));
+        (!is_quiet).then_some(Admission { scope, payload_bytes })
+    }
+
+    pub(crate) async fn execute(
+        self: &Arc<Self>,
+        router: &Router,
+        Admission { scope, payload_bytes }: Admission,
+        operations: Box<Operations>,
+    ) -> Result<Outcome, NotJoined> {
         let (outcome, receiver) = oneshot::channel();
         let member = Member { operations, payload_bytes, outcome };
-        match self.queues.lock().entry((namespace, tablets)) {
-            Entry::Occupied(mut queue) => {
-                if std::mem::take(&mut queue.get_mut().is_quiet) {
-                    return Err(NotJoined::Declined);
-                }
-                queue.get_mut().waiting.push(member);
-            }
+        match self.queues.lock().entry(scope) {
+            Entry::Occupied(mut queue) => queue.get_mut().waiting.push(member),
             Entry::Vacant(idle) => {
                 task::spawn(self.clone().run(router.clone(), idle.key().clone()));
                 idle.insert(Queue { waiting: vec![member], is_quiet: false });
@@ -147,7 +156,7 @@ impl JointTransactions {
                 let mut next = |count| Reply::Value(Value::Array(answers.by_ref().take(count).collect()));
                 senders.iter().map(|(count, _)| Ok(Ok(next(*count)))).collect()
             }
-            Ok(_) | Err(RouteError::Refused(_)) => vec![Err(NotJoined::Declined); senders.len()],
+            Ok(_) | Err(RouteError::Refused(_)) => vec![Err(NotJoined::Refused); senders.len()],
             Err(RouteError::Unreachable { .. }) => vec![Err(NotJoined::TimedOut); senders.len()],
             Err(error) => vec![Ok(Err(error)); senders.len()],
         };

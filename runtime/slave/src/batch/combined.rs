@@ -6,8 +6,8 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Command, Fault, Operation, Operations, Read, Reply, StoreMode, Value, Write};
 
-/// The limits of a combined transaction. They keep it short, because it locks its keys.
-const OPERATIONS_MAX: usize = 4096;
+use crate::joint_transactions::OPERATIONS_MAX;
+
 const PAYLOAD_MAX_BYTES: usize = 1024 * 1024;
 /// More reads than this before the first write cost less in a round trip of their own.
 const LEADING_READS_MAX: usize = 2;
@@ -51,7 +51,7 @@ pub(crate) fn count_in_one_slot<'c>(
 }
 
 /// Returns whether the command means the same in a transaction across slots, and needs no evaluation there.
-fn is_combinable(command: &Command) -> bool {
+pub(crate) fn is_combinable(command: &Command) -> bool {
     let Some(all) = command.operations() else {
         return matches!(
             command,

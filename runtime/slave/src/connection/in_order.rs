@@ -185,15 +185,13 @@ impl<P: Protocol> Execution<'_, '_, P> {
         let first = call();
         let (outcome, of_reads) = match first.command {
             Command::Read(_) => (self.read(first, commands.len()).await, Vec::new()),
-            Command::Write(_) if self.connection.may_join(&first.command) => {
+            Command::Write(_) if let Some(admission) = self.connection.admit_to_join(&first.command) => {
                 self.note_writes(positions);
-                let joined = Box::pin(self.connection.join(first.command)).await;
+                let joined = Box::pin(self.connection.join(admission, first.command)).await;
                 self.note_writes(positions);
                 match joined {
                     Ok(outcome) => (outcome, Vec::new()),
-                    Err(NotJoined::Declined) => {
-                        Box::pin(self.write_then_read(call(), positions, reads)).await
-                    }
+                    Err(NotJoined::Refused) => Box::pin(self.write_then_read(call(), positions, reads)).await,
                     Err(NotJoined::TimedOut) => return Err(Setback::Unreachable),
                 }
             }

@@ -8,23 +8,24 @@ use dkc_tablet::transactions::spans_slots;
 use super::Connection;
 use super::unreachable::{PROBE_TIMEOUT, find_unreachable};
 use crate::batch::combined;
-use crate::joint_transactions::NotJoined;
+use crate::joint_transactions::{Admission, NotJoined};
 use crate::protocol::{Outcome, Protocol};
 
 impl<P: Protocol> Connection<'_, P> {
-    /// Returns whether the command is a write across slots that could be part of a larger transaction.
-    pub(super) fn may_join(&self, command: &Command) -> bool {
-        let Command::Write(Write::Operations(all)) = command else { return false };
-        all.watched.is_some()
+    /// Admits a write across slots that could be part of a larger transaction.
+    pub(super) fn admit_to_join(&self, command: &Command) -> Option<Admission> {
+        let Command::Write(Write::Operations(all)) = command else { return None };
+        let may_join = all.watched.is_some()
             && spans_slots(command)
             && self.window.has_seen_only_small_values()
-            && combined::count_fitting(std::iter::once((command, 0))) == 1
+            && combined::is_combinable(command);
+        may_join.then(|| self.service.joint_transactions.admit(&self.service.router, all))?
     }
 
-    /// Executes a command that [`Self::may_join`] has accepted.
-    pub(super) async fn join(&self, command: Command) -> Result<Outcome, NotJoined> {
-        let Command::Write(Write::Operations(all)) = command else { return Err(NotJoined::Declined) };
-        let outcome = self.service.joint_transactions.execute(&self.service.router, all).await?;
+    /// Executes the command that [`Self::admit_to_join`] has admitted.
+    pub(super) async fn join(&self, admission: Admission, command: Command) -> Result<Outcome, NotJoined> {
+        let Command::Write(Write::Operations(all)) = command else { return Err(NotJoined::Refused) };
+        let outcome = self.service.joint_transactions.execute(&self.service.router, admission, all).await?;
         // The reply to a write is kept even if there is no memory for it.
         outcome.iter().for_each(|reply| _ = self.share.admit(reply.value_bytes()));
         Ok(outcome)
@@ -32,10 +33,10 @@ impl<P: Protocol> Connection<'_, P> {
 
     /// Like [`Self::join`], for a command that cannot be divided. Returns `None` if it must run alone. It
     /// does not wait for a second deadline if one of its tablets is down.
-    pub(super) async fn join_or_probe(&self, command: &Command) -> Option<Outcome> {
-        match self.join(command.clone()).await {
+    pub(super) async fn join_or_probe(&self, admission: Admission, command: &Command) -> Option<Outcome> {
+        match self.join(admission, command.clone()).await {
             Ok(outcome) => Some(outcome),
-            Err(NotJoined::Declined) => None,
+            Err(NotJoined::Refused) => None,
             Err(NotJoined::TimedOut) => {
                 find_unreachable(self.service, &[(0, command)], PROBE_TIMEOUT).await.remove(&0)
             }

@@ -447,8 +447,8 @@ impl<P: Protocol> Connection<'_, P> {
             return Box::pin(stores::execute(&self.service.router, calls)).await;
         }
         if let [call] = &calls[..]
-            && self.may_join(&call.command)
-            && let Some(outcome) = Box::pin(self.join_or_probe(&call.command)).await
+            && let Some(admission) = self.admit_to_join(&call.command)
+            && let Some(outcome) = Box::pin(self.join_or_probe(admission, &call.command)).await
         {
             return vec![outcome];
         }
