@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use bytes::{Bytes, BytesMut};
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedContent, ExportedRecord};
-use dkc_cluster::ring::{SlotId, slot_of};
+use dkc_cluster::ring::{RingMap, SlotId, slot_of};
 use dkc_kv::codec::{decode_reply, encode_command};
 use dkc_kv::{Command, KEY_MAX_BYTES, Key, Recache, Write};
 use dkc_tablet::table::{LOADED, TableRecord, UNSUPPORTED};
@@ -31,8 +31,8 @@ pub struct TableLoader {
 
 impl TableLoader {
     /// If a tablet splits later, it declines a table that crosses the new boundary.
-    pub fn new(last_slots: impl Iterator<Item = SlotId>) -> TableLoader {
-        let mut last_slots = Vec::from_iter(last_slots);
+    pub fn new(ring: &RingMap) -> TableLoader {
+        let mut last_slots = Vec::from_iter(ring.tablets.iter().map(|place| place.last_slot));
         last_slots.sort_unstable();
         TableLoader { last_slots, batches_until_tables: 0 }
     }

@@ -35,9 +35,7 @@ impl<'s> Import<'s> {
     ) -> Result<Import<'s>, CommandError> {
         let reply = server.request_control(&ControlRequest::Ring, BATCH_TIMEOUT).await;
         let tables = match reply.map_err(CommandError::now_unchanged)? {
-            ControlReply::Ring(Some(ring)) => {
-                TableLoader::new(ring.tablets.iter().map(|place| place.last_slot))
-            }
+            ControlReply::Ring(Some(ring)) => TableLoader::new(&ring),
             _ => TableLoader::default(),
         };
         Ok(Import {

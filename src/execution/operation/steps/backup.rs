@@ -448,7 +448,7 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         if let Ok(ControlReply::Ring(Some(ring))) =
             self.steps.ask_any(&ControlRequest::Ring, ANSWER_TIMEOUT).await
         {
-            self.tables = TableLoader::new(ring.tablets.iter().map(|place| place.last_slot)).into();
+            self.tables = TableLoader::new(&ring).into();
         }
     }
 
