@@ -24,7 +24,7 @@ fn main() {
     let lua = build.build(lua_src::Lua51);
 
     println!("cargo::rustc-link-search=native={}", lua.lib_dir().display());
-    // The linker sees this package before mlua, which calls Lua, so it must keep every object.
+    // The linker sees this package before mlua-sys, which calls Lua, so it must keep every object.
     for library in lua.libs() {
         println!("cargo::rustc-link-lib=static:+whole-archive={library}");
     }

@@ -29,7 +29,7 @@ local SETTERS = {
   decode_invalid_numbers = { { "decodes_invalid", switch } },
 }
 
--- json.rs has the same defaults, so that a script that changes nothing passes no settings.
+-- json.rs has the same defaults, and gets only the settings that a script has changed.
 local DEFAULTS = {
   __index = {
     converts_sparse = false, sparse_ratio = 2, sparse_safe = 10, encode_depth = 1000, decode_depth = 1000,
@@ -39,13 +39,8 @@ local DEFAULTS = {
 
 local function new()
   local cjson, settings = { _NAME = "cjson", _VERSION = "2.1.0", null = null }, nil
-  for verb, native in pairs({ encode = encode, decode = decode }) do
-    cjson[verb] = function(value)
-      local result, problem = native({ value, settings }, 2)
-      if problem then error(problem, 0) end
-      return result
-    end
-  end
+  function cjson.encode(value) return encode(value, settings) end
+  function cjson.decode(text) return decode(text, settings) end
   for verb, parameters in pairs(SETTERS) do
     cjson[verb] = function(...)
       settings = settings or setmetatable({}, DEFAULTS)

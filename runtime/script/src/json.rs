@@ -2,11 +2,13 @@
 //! hold any bytes, and applications compare the output byte for byte.
 
 use dkc_kv::decimal::float_text;
-use mlua::{Lua, Result, Table, Value};
 
-use crate::arguments::{Arguments, DEPTH_MAX, Native, build_values, check_size, fail, number_of, shape};
+use crate::arguments::{DEPTH_MAX, check_size};
+use crate::error::{Result, fail};
+use crate::lua::{Item, Native, Slot, Stack};
 
-pub(crate) const NATIVES: &[(&str, Native)] = &[("encode", encode), ("decode", decode)];
+/// Each takes a value, and a table of settings or nil.
+pub(crate) const NATIVES: &[Native] = &[("encode", encode), ("decode", decode)];
 
 /// The bytes that have a short escape, each with the letter that follows the backslash.
 const ESCAPES: [(u8, u8); 8] = [
@@ -20,6 +22,9 @@ const ESCAPES: [(u8, u8); 8] = [
     (b'\t', b't'),
 ];
 
+/// The room that the encoder starts with.
+const TYPICAL_BYTES: usize = 256;
+
 /// The settings that a script can change.
 struct Settings {
     digits: i32,
@@ -30,97 +35,129 @@ struct Settings {
     converts_sparse: bool,
     encode_depth: usize,
     decode_depth: usize,
-    /// A boolean, or the text that replaces NaN and the infinities.
-    encodes_invalid: Value,
+    encodes_invalid: InvalidNumbers,
     decodes_invalid: bool,
 }
 
+/// How NaN and the infinities are encoded.
+enum InvalidNumbers {
+    Refused,
+    Named,
+    Null,
+}
+
 impl Settings {
-    fn of(all: &Arguments) -> Result<Settings> {
-        let Value::Table(changed) = all.value(2)? else {
-            return Ok(Settings {
-                digits: 14,
-                sparse_ratio: 2,
-                sparse_safe: 10,
-                converts_sparse: false,
-                encode_depth: DEPTH_MAX,
-                decode_depth: DEPTH_MAX,
-                encodes_invalid: Value::Boolean(false),
-                decodes_invalid: true,
-            });
+    fn of(stack: &mut Stack<'_>) -> Result<Settings> {
+        let mut settings = Settings {
+            digits: 14,
+            sparse_ratio: 2,
+            sparse_safe: 10,
+            converts_sparse: false,
+            encode_depth: DEPTH_MAX,
+            decode_depth: DEPTH_MAX,
+            encodes_invalid: InvalidNumbers::Refused,
+            decodes_invalid: true,
         };
-        Ok(Settings {
-            digits: changed.get("digits")?,
-            sparse_ratio: changed.get("sparse_ratio")?,
-            sparse_safe: changed.get("sparse_safe")?,
-            converts_sparse: changed.get("converts_sparse")?,
-            encode_depth: DEPTH_MAX.min(changed.get("encode_depth")?),
-            decode_depth: DEPTH_MAX.min(changed.get("decode_depth")?),
-            encodes_invalid: changed.get("encodes_invalid")?,
-            decodes_invalid: changed.get("decodes_invalid")?,
-        })
+        if stack.argument(2) == Item::Table {
+            stack.for_each(2, |stack, name, value| {
+                settings.change(stack.get(name), stack.get(value));
+                Ok(())
+            })?;
+        }
+        Ok(settings)
+    }
+
+    /// `cjson.lua` has checked the value.
+    fn change(&mut self, name: Item<'_>, value: Item<'_>) {
+        let Item::Text(name) = name else { return };
+        match (name, value) {
+            (b"digits", Item::Number(digits)) => self.digits = digits as i32,
+            (b"sparse_ratio", Item::Number(ratio)) => self.sparse_ratio = ratio as usize,
+            (b"sparse_safe", Item::Number(length)) => self.sparse_safe = length as usize,
+            (b"converts_sparse", Item::Boolean(is)) => self.converts_sparse = is,
+            (b"encode_depth", Item::Number(depth)) => self.encode_depth = DEPTH_MAX.min(depth as usize),
+            (b"decode_depth", Item::Number(depth)) => self.decode_depth = DEPTH_MAX.min(depth as usize),
+            (b"encodes_invalid", Item::Boolean(true)) => self.encodes_invalid = InvalidNumbers::Named,
+            (b"encodes_invalid", Item::Text(_)) => self.encodes_invalid = InvalidNumbers::Null,
+            (b"decodes_invalid", Item::Boolean(is)) => self.decodes_invalid = is,
+            _ => {}
+        }
     }
 
     fn number(&self, number: f64) -> Result<String> {
         match self.encodes_invalid {
             _ if number.is_finite() => Ok(float_text(number, self.digits)),
-            Value::Boolean(false) => fail("Cannot serialise number: must not be NaN or Inf"),
-            Value::Boolean(true) => Ok(number.to_string().to_ascii_lowercase()),
-            _ => Ok("null".into()),
+            InvalidNumbers::Refused => fail("Cannot serialise number: must not be NaN or Inf"),
+            InvalidNumbers::Named => Ok(number.to_string().to_ascii_lowercase()),
+            InvalidNumbers::Null => Ok("null".into()),
         }
     }
 }
 
-fn encode(lua: &Lua, all: &Arguments) -> Result<Value> {
-    let mut out = Vec::new();
-    put(lua, &Settings::of(all)?, &all.value(1)?, 1, &mut out)?;
-    lua.create_string(out).map(Value::String)
+fn encode(stack: &mut Stack<'_>) -> Result<()> {
+    let (settings, mut out) = (Settings::of(stack)?, Vec::with_capacity(TYPICAL_BYTES));
+    put(stack, &settings, 1, 1, &mut out)?;
+    stack.push_text(&out)
 }
 
-fn put(lua: &Lua, settings: &Settings, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    match (value, number_of(value)) {
-        (_, Some(number)) => out.extend(settings.number(number)?.bytes()),
-        (Value::Nil | Value::LightUserData(_), _) => out.extend(b"null"),
-        (Value::Boolean(is), _) => out.extend(is.to_string().bytes()),
-        (Value::String(text), _) => put_text(&text.as_bytes(), out)?,
-        (Value::Table(_), _) if depth > settings.encode_depth => {
+fn put(
+    stack: &mut Stack<'_>,
+    settings: &Settings,
+    slot: Slot,
+    depth: usize,
+    out: &mut Vec<u8>,
+) -> Result<()> {
+    match stack.get(slot) {
+        Item::Number(number) => out.extend_from_slice(settings.number(number)?.as_bytes()),
+        Item::Nil | Item::Null => out.extend_from_slice(b"null"),
+        Item::Boolean(is) => out.extend_from_slice(if is { b"true" } else { b"false" }),
+        Item::Text(text) => put_text(text, out)?,
+        Item::Table if depth > settings.encode_depth => {
             return fail(format_args!("Cannot serialise, excessive nesting ({depth})"));
         }
-        (Value::Table(table), _) => put_table(lua, settings, table, depth + 1, out)?,
-        _ => return fail(format_args!("Cannot serialise {}: type not supported", value.type_name())),
+        Item::Table => put_table(stack, settings, slot, depth + 1, out)?,
+        Item::Other(name) => return fail(format_args!("Cannot serialise {name}: type not supported")),
     }
     check_size(out.len())
 }
 
-fn put_table(lua: &Lua, settings: &Settings, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    let (count, length) = shape(lua, table)?;
+fn put_table(
+    stack: &mut Stack<'_>,
+    settings: &Settings,
+    table: Slot,
+    depth: usize,
+    out: &mut Vec<u8>,
+) -> Result<()> {
+    let (count, length) = stack.shape(table)?;
     let is_sparse = settings.sparse_ratio > 0
         && length > Some(settings.sparse_safe.max(settings.sparse_ratio.saturating_mul(count)));
     if is_sparse && !settings.converts_sparse {
         return fail("Cannot serialise table: excessively sparse array");
     }
     if let Some(length @ 1..) = length.filter(|_| !is_sparse) {
-        for index in 1..=length {
-            out.push(if index == 1 { b'[' } else { b',' });
-            put(lua, settings, &table.raw_get(index)?, depth, out)?;
+        for place in 1..=length {
+            out.push(if place == 1 { b'[' } else { b',' });
+            let element = stack.push_element(table, place)?;
+            put(stack, settings, element, depth, out)?;
+            stack.pop(1);
         }
         out.push(b']');
         return Ok(());
     }
     out.push(b'{');
-    table.for_each(|name: Value, value: Value| {
-        match (&name, number_of(&name)) {
-            (Value::String(name), _) => put_text(&name.as_bytes(), out)?,
-            (_, Some(number)) => put_text(settings.number(number)?.as_bytes(), out)?,
-            _ => {
-                return fail(format_args!(
-                    "Cannot serialise {}: table key must be a number or string",
-                    name.type_name()
-                ));
-            }
-        }
+    stack.for_each(table, |stack, name, value| {
+        let bad_key =
+            |kind| fail(format_args!("Cannot serialise {kind}: table key must be a number or string"));
+        match stack.get(name) {
+            Item::Text(name) => put_text(name, out),
+            Item::Number(number) => put_text(settings.number(number)?.as_bytes(), out),
+            Item::Boolean(_) => bad_key("boolean"),
+            Item::Table => bad_key("table"),
+            Item::Nil | Item::Null => bad_key("userdata"),
+            Item::Other(kind) => bad_key(kind),
+        }?;
         out.push(b':');
-        put(lua, settings, &value, depth, out)?;
+        put(stack, settings, value, depth, out)?;
         out.push(b',');
         Ok(())
     })?;
@@ -149,16 +186,14 @@ fn put_text(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-fn decode(lua: &Lua, all: &Arguments) -> Result<Value> {
-    let text = all.text(1)?;
-    let text = text.as_bytes();
-    let mut parser = Parser { lua, rest: &text, length: text.len(), settings: Settings::of(all)? };
-    let value = build_values(lua, text.len(), || parser.value(1))?;
-    if parser.rest.trim_ascii().is_empty() { Ok(value) } else { parser.fail_expecting("the end") }
+fn decode(stack: &mut Stack<'_>) -> Result<()> {
+    let text = stack.text(1)?;
+    let mut parser = Parser { rest: text, length: text.len(), settings: Settings::of(stack)? };
+    parser.push_value(stack, 1)?;
+    if parser.rest.trim_ascii().is_empty() { Ok(()) } else { parser.fail_expecting("the end") }
 }
 
 struct Parser<'a> {
-    lua: &'a Lua,
     rest: &'a [u8],
     length: usize,
     settings: Settings,
@@ -177,28 +212,29 @@ impl Parser<'_> {
         self.rest.strip_prefix(word.as_bytes()).map(|rest| self.rest = rest).is_some()
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value> {
+    fn push_value(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<()> {
         if self.consume("\"") {
-            return self.text();
+            return self.push_text(stack);
         }
         for (begin, end) in [("[", "]"), ("{", "}")] {
             if self.consume(begin) {
-                return self.table(end, depth).map(Value::Table);
+                return self.push_table(stack, end, depth);
             }
         }
-        for (word, value) in
-            [("null", Value::NULL), ("true", Value::Boolean(true)), ("false", Value::Boolean(false))]
-        {
+        for (word, is) in [("true", true), ("false", false)] {
             if self.consume(word) {
-                return Ok(value);
+                return stack.push_boolean(is);
             }
+        }
+        if self.consume("null") {
+            return stack.push_null();
         }
         let length =
             self.rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
         let (digits, rest) = self.rest.split_at(length);
         let Some(number) = self.number(digits) else { return self.fail_expecting("value") };
         self.rest = rest;
-        Ok(Value::Number(number))
+        stack.push_number(number)
     }
 
     /// Parses a number. By default that includes forms which JSON lacks, such as `nan` and `0x10`.
@@ -214,41 +250,47 @@ impl Parser<'_> {
         }
     }
 
-    fn table(&mut self, end: &str, depth: usize) -> Result<Table> {
+    fn push_table(&mut self, stack: &mut Stack<'_>, end: &str, depth: usize) -> Result<()> {
         if depth > self.settings.decode_depth {
             return fail(format_args!("Found too many nested data structures ({depth})"));
         }
-        let (table, mut count) = (self.lua.create_table()?, 0);
+        let (table, mut count) = (stack.push_table(0)?, 0);
         while !self.consume(end) {
             if count > 0 && !self.consume(",") {
                 return self.fail_expecting("comma or end");
             }
             count += 1;
-            let name = if end == "]" { Value::Integer(count) } else { self.name()? };
-            table.raw_set(name, self.value(depth + 1)?)?;
+            if end == "]" {
+                self.push_value(stack, depth + 1)?;
+                stack.set_element(table, count)?;
+            } else {
+                self.push_name(stack)?;
+                self.push_value(stack, depth + 1)?;
+                stack.set_field(table)?;
+            }
         }
-        Ok(table)
+        Ok(())
     }
 
-    fn name(&mut self) -> Result<Value> {
+    fn push_name(&mut self, stack: &mut Stack<'_>) -> Result<()> {
         if !self.consume("\"") {
             return self.fail_expecting("object key string");
         }
-        let name = self.text()?;
-        if self.consume(":") { Ok(name) } else { self.fail_expecting("colon") }
+        self.push_text(stack)?;
+        if self.consume(":") { Ok(()) } else { self.fail_expecting("colon") }
     }
 
-    fn text(&mut self) -> Result<Value> {
+    fn push_text(&mut self, stack: &mut Stack<'_>) -> Result<()> {
         let mut text = Vec::new();
         loop {
             let plain_bytes = memchr::memchr2(b'"', b'\\', self.rest).unwrap_or(self.rest.len());
             let plain;
             (plain, self.rest) = self.rest.split_at(plain_bytes);
             match self.rest.split_off_first() {
-                Some(b'"') if text.is_empty() => return self.lua.create_string(plain).map(Value::String),
+                Some(b'"') if text.is_empty() => return stack.push_text(plain),
                 Some(b'"') => {
                     text.extend_from_slice(plain);
-                    return self.lua.create_string(text).map(Value::String);
+                    return stack.push_text(&text);
                 }
                 Some(_) => {
                     let Some(letter) = self.parse_escape() else { return self.fail_expecting("escape code") };

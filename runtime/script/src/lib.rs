@@ -13,7 +13,7 @@
 //!  Interpreter::run ──▶ compile, or reuse by SHA-1
 //!     │
 //!     ▼
-//!  sandbox.lua ──▶ the client's code ──▶ redis.call ──▶ values.rs ──▶ Host (the tablet)
+//!  sandbox.lua ──▶ the client's code ──▶ redis.call ──▶ commands.rs ──▶ Host (the tablet)
 //!     │                │          └────▶ cjson, cmsgpack, struct, bit (written in Rust)
 //!     │                └─ every 1,000 instructions ──▶ watch.rs (time limit)
 //!     ▼
@@ -25,8 +25,6 @@
 //!
 //! - *Invariant:* a script cannot access files, load bytecode or catch its own abort. The host discards the
 //!   effects of an aborted script (S1).
-//! - *Invariant:* Rust holds a bounded number of Lua values at a time, because mlua panics at 8,000. Lists
-//!   therefore cross the boundary as tables.
 //! - *Invariant:* Lua's memory limit does not cover memory that Rust allocates for a script, so Rust checks
 //!   the size before each such allocation.
 //!
@@ -34,60 +32,77 @@
 //!
 //! 1. [`Interpreter::run()`] is the entry point, and connects a script to its host.
 //! 2. `sandbox.lua` defines everything that a script can see and call.
-//! 3. `values.rs` converts between Redis replies and Lua values.
-//! 4. `watch.rs` shows how a script is aborted.
-//! 5. `arguments.rs` has the calling convention and size checks of the libraries written in Rust.
+//! 3. `lua.rs` is the only way to Lua's stack, and explains why that is safe.
+//! 4. `commands.rs` implements `redis.call`, and `values.rs` converts between Redis replies and Lua values.
+//! 5. `watch.rs` shows how a script is aborted.
 
 mod arguments;
 mod bit;
+mod caller;
+mod commands;
+mod error;
 mod json;
 mod library;
+mod lua;
 mod msgpack;
 mod packing;
-mod plain_command;
 mod publishing;
+mod small_blocks;
 #[cfg(test)]
 mod tests;
 mod values;
 mod watch;
 
-use std::cell::{Cell, RefCell};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use arguments::{Arguments, Native};
 use bytes::Bytes;
+use caller::Caller;
 use dkc_kv::Value;
 use dkc_kv::operation::Script;
 use dkc_tablet::evaluation::{Host, ScriptAbort};
+use error::Error;
 pub use library::library;
-use mlua::chunk::ChunkMode;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, VmState};
+use lua::{CHUNK_NAME, Item, Lua, Native, Slot, Stack};
 pub use publishing::may_publish;
 pub use watch::too_slow;
-use watch::{Watch, check_time, end};
 
 /// The stack size for a thread that runs scripts. Lua nests up to 200 C calls with a buffer each, and pattern
 /// matching and JSON recurse on top of that.
 pub const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// The memory limit of one interpreter, including uncollected garbage.
 const MEMORY_MAX_BYTES: usize = 128 * 1024 * 1024;
-/// A script that gets a larger string from a command may exceed that limit by twice the string's size. Job
-/// queues decode a job and encode it again, which takes three copies.
-const LARGE_TEXT_BYTES: usize = MEMORY_MAX_BYTES / 8;
 /// An interpreter that uses more memory than this after a script is discarded.
 const REUSE_MAX_BYTES: usize = 8 * 1024 * 1024;
-const INSTRUCTIONS_PER_CHECK: u32 = 1000;
-/// The number of stack frames that are searched for the line of an error.
-const FRAMES_MAX: usize = 16;
 /// The size of the state of `math.random`.
 const RANDOM_STATE_BITS: u32 = 48;
-const CHUNK_NAME: &str = "@user_script";
-/// The text of Lua's own out-of-memory error.
-const NO_MEMORY: &str = "not enough memory";
 /// The flags that a line `#!lua flags=…` may have. Only the first two have an effect. The others concern
 /// Redis states that dkc does not have.
 const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+/// The slots of the values that an interpreter keeps. `sandbox.lua` returns the first three.
+const ENVIRONMENT: Slot = 1;
+const RUN: Slot = 2;
+const REGISTER: Slot = 3;
+/// The compiled scripts and libraries, by their digests.
+const COMPILED: Slot = 4;
+
+const LIBRARIES: [(&str, &[Native]); 6] = [
+    ("redis", commands::NATIVES),
+    ("os", &[("clock", push_clock)]),
+    ("cjson", json::NATIVES),
+    ("cmsgpack", msgpack::NATIVES),
+    ("struct", packing::NATIVES),
+    ("bit", bit::NATIVES),
+];
+/// The functions that only `sandbox.lua` calls. Every native function checks the time before it starts.
+const HELPERS: &[Native] = &[
+    ("check_time", |_| Ok(())),
+    ("line", |stack| stack.line().map_or(Ok(()), |line| stack.push_number(line.into()))),
+];
+
+/// The slot of a function, or the error for the client.
+type Found = Result<Slot, String>;
 
 /// Returns a script's SHA-1 digest in hexadecimal, which `EVALSHA` uses as its name.
 pub fn digest(source: &[u8]) -> Bytes {
@@ -96,192 +111,145 @@ pub fn digest(source: &[u8]) -> Bytes {
 
 /// Checks that a script compiles. The error is the text for the client.
 pub fn check(source: &[u8]) -> Result<(), String> {
-    let lua = limited_lua(StdLib::NONE).map_err(|error| format!("ERR {error}"))?;
-    compile(&lua, split_header(source)?.1, lua.globals()).map(drop)
+    compile(&mut Lua::new(MEMORY_MAX_BYTES).stack(), split_header(source)?.1, None).map(drop)
 }
 
 /// A sandboxed Lua state with a cache of compiled scripts. Different namespaces must never share an
 /// interpreter.
 pub struct Interpreter {
     lua: Lua,
-    environment: Table,
-    run: Function,
-    register: Function,
-    compiled: Table,
 }
 
 impl Interpreter {
     /// Creates a Lua state and installs the sandbox and the libraries.
     pub fn new() -> Result<Interpreter, ScriptAbort> {
-        Interpreter::with_sandbox().map_err(failure)
-    }
-
-    fn with_sandbox() -> mlua::Result<Interpreter> {
-        let lua = limited_lua(StdLib::TABLE | StdLib::STRING | StdLib::MATH)?;
-        let given = lua.create_table()?;
-        let sha1: &[(&str, Native)] = &[("sha1hex", |lua, all| {
-            if all.count != 1 {
-                return arguments::fail("wrong number of arguments");
-            }
-            // Any other value, such as the `false` of an absent key, counts as the empty string.
-            let digest = all.text(1).map_or_else(|_| digest(b""), |text| digest(&text.as_bytes()));
-            Ok(mlua::Value::String(lua.create_string(digest)?))
-        })];
-        static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let os: &[(&str, Native)] =
-            &[("clock", |_, _| Ok(mlua::Value::Number(STARTED.elapsed().as_secs_f64())))];
-        for (library, natives) in [
-            ("redis", sha1),
-            ("os", os),
-            ("cjson", json::NATIVES),
-            ("cmsgpack", msgpack::NATIVES),
-            ("struct", packing::NATIVES),
-            ("bit", bit::NATIVES),
-        ] {
-            let table = lua.create_table()?;
-            for &(name, native) in natives {
-                table.set(
-                    name,
-                    lua.create_function(move |lua, (all, count)| {
-                        check_time(lua)?;
-                        raised_by_lua(lua, native(lua, &Arguments { name, all, count }))
-                    })?,
-                )?;
-            }
-            given.set(library, table)?;
-        }
-        let check_time = lua.create_function(|lua, ()| check_time(lua))?;
-        let parts = lua.create_function(|_, error: mlua::Value| Ok(error.as_error().map(error_message)))?;
-        let line = lua.create_function(|lua, ()| Ok(line(lua)))?;
-        let chunk = |source: &'static str| lua.load(source).set_name("=sandbox");
-        let (environment, run, register) = chunk(include_str!("sandbox.lua")).call((
-            given,
-            mlua::Value::NULL,
-            check_time,
-            parts,
-            line,
-            plain_command::staging_function(&lua)?,
-            chunk(include_str!("cjson.lua")).into_function()?,
-            chunk(include_str!("random.lua")).into_function()?,
-        ))?;
-        lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), |lua, _| {
-            self::check_time(lua).map(|()| VmState::Continue)
-        })?;
-        Ok(Interpreter { environment, run, register, compiled: lua.create_table()?, lua })
+        let mut lua = Lua::new(MEMORY_MAX_BYTES);
+        push_sandbox(&mut lua.stack()).map_err(failure)?;
+        lua.keep_values();
+        Ok(Interpreter { lua })
     }
 
     /// Whether the interpreter uses little enough memory to be kept for the next script.
     pub fn is_worth_keeping(&self) -> bool {
-        self.lua.used_memory() <= REUSE_MAX_BYTES
+        self.lua.used_bytes() <= REUSE_MAX_BYTES
     }
 
     /// Runs a script or function, and returns its result. An error that the script raises is returned as an
     /// error value. `Err` means that the script was aborted, for example by the timeout.
-    pub fn run(&self, script: &Script, timeout: Duration, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
-        self.with_timeout(timeout, || self.call_script(script, host))
-    }
-
-    fn with_timeout<T>(
-        &self,
+    pub fn run(
+        &mut self,
+        script: &Script,
         timeout: Duration,
-        work: impl FnOnce() -> mlua::Result<T>,
-    ) -> Result<T, ScriptAbort> {
-        self.lua.set_app_data(Watch::start(timeout));
-        let returned = work();
-        match self.lua.remove_app_data::<Watch>().and_then(|watch| watch.ended) {
-            Some(ended) => Err(ended),
-            None => returned.map_err(failure),
-        }
-    }
-
-    fn script(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Result<Function, String>> {
-        let digest = self.lua.create_string(&script.digest)?;
-        let (flags, code) = match split_header(&script.source) {
-            Ok(parts) => parts,
-            Err(reason) => return Ok(Err(reason)),
-        };
-        flags.iter().for_each(|flag| pass_flag_to_host(flag, host));
-        if let Some(function) = self.compiled.raw_get(&digest)? {
-            return Ok(Ok(function));
-        }
-        let function = compile(&self.lua, code, self.environment.clone());
-        if let Ok(function) = &function {
-            self.compiled.raw_set(&digest, function)?;
-        }
-        Ok(function)
-    }
-
-    fn call_script(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Value> {
-        let lua = &self.lua;
-        let (function, name) = match &script.caller.function {
-            Some(name) => (self.function(script, name, host)?, name.as_bytes()),
-            None => (self.script(script, host)?, &script.digest[..]),
-        };
-        let function = match function {
-            Ok(function) => function,
-            Err(reason) => return Ok(Value::error(reason)),
-        };
-        let (keys, arguments) = (values::texts(lua, &script.keys)?, values::texts(lua, &script.arguments)?);
-        let (host, largest_text_bytes) = (RefCell::new(host), Cell::new(LARGE_TEXT_BYTES));
-        let result: mlua::Result<(mlua::Value, bool)> = lua.scope(|scope| {
-            let call = scope.create_function(|lua, (is_resp3, all, count, is_permission_check)| {
-                check_time(lua)?;
-                let command = match (all, count) {
-                    (Some(all), Some(count)) => values::command(&Arguments { name: "call", all, count }),
-                    _ => Ok(Ok(plain_command::staged())),
-                };
-                let answer = match command {
-                    Ok(Ok(parts)) if is_permission_check => host.borrow().may_call(&parts),
-                    Ok(Ok(parts)) => host.borrow_mut().call(&parts).map_err(|ended| end(lua, ended))?,
-                    Ok(Err(reason)) => Value::error(reason),
-                    Err(error) => return raised_by_lua(lua, Err(error)),
-                };
-                if let Value::Text(text) = &answer
-                    && text.len() > largest_text_bytes.get()
-                {
-                    largest_text_bytes.set(text.len());
-                    lua.set_memory_limit(MEMORY_MAX_BYTES + 2 * text.len())?;
-                }
-                raised_by_lua(lua, values::to_lua(lua, answer, is_resp3))
-            })?;
-            self.run.call((
-                function,
-                lua.create_string(name)?,
-                keys,
-                arguments,
-                call,
-                script.caller.function.is_some(),
-                (script.seed % (1 << RANDOM_STATE_BITS)) as f64,
-            ))
-        });
-        let answer = result.and_then(|(returned, is_resp3)| values::from_lua(lua, returned, is_resp3));
-        lua.set_memory_limit(MEMORY_MAX_BYTES)?;
-        answer
+        host: &mut dyn Host,
+    ) -> Result<Value, ScriptAbort> {
+        with_limits(&mut self.lua.stack(), timeout, |stack| call_script(stack, script, host))
     }
 }
 
-fn limited_lua(libraries: StdLib) -> mlua::Result<Lua> {
-    let lua = Lua::new_with(libraries, LuaOptions::new())?;
-    lua.set_memory_limit(MEMORY_MAX_BYTES)?;
-    Ok(lua)
+/// Pushes the values that an interpreter keeps.
+fn push_sandbox(stack: &mut Stack<'_>) -> error::Result<()> {
+    let load = |stack: &mut Stack<'_>, source: &str| stack.load(source.as_bytes(), c"=sandbox", None);
+    stack.open_libraries()?;
+    load(stack, include_str!("sandbox.lua"))?;
+    let libraries = stack.push_table(0)?;
+    for (name, natives) in LIBRARIES {
+        stack.push_text(name.as_bytes())?;
+        let library = stack.push_table(0)?;
+        for native in natives {
+            stack.push_text(native.0.as_bytes())?;
+            stack.push_native(native)?;
+            stack.set_field(library)?;
+        }
+        stack.set_field(libraries)?;
+    }
+    stack.push_null()?;
+    HELPERS.iter().try_for_each(|native| stack.push_native(native))?;
+    load(stack, include_str!("cjson.lua"))?;
+    load(stack, include_str!("random.lua"))?;
+    stack.call(stack.top() - 1, 3)?;
+    stack.push_table(0).map(drop)
 }
 
-fn compile(lua: &Lua, code: &[u8], environment: Table) -> Result<Function, String> {
-    // The parser of Lua 5.1 does not protect the chunk's name from the garbage collector, so this holds a
-    // reference to the name while the code is compiled.
-    let _name: Option<LuaString> = lua.create_string(CHUNK_NAME).ok();
-    let chunk = lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text).set_environment(environment);
-    chunk
-        .into_function()
-        .map_err(|error| format!("ERR Error compiling script (new function): {}", error_message(&error)))
+fn push_clock(stack: &mut Stack<'_>) -> error::Result<()> {
+    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+    stack.push_number(STARTED.elapsed().as_secs_f64())
+}
+
+fn with_limits<T>(
+    stack: &mut Stack<'_>,
+    timeout: Duration,
+    work: impl FnOnce(&mut Stack<'_>) -> error::Result<T>,
+) -> Result<T, ScriptAbort> {
+    stack.memory_limit().set(MEMORY_MAX_BYTES);
+    stack.watch().start(timeout);
+    let returned = work(stack);
+    stack.watch().stop().map_or_else(|| returned.map_err(failure), Err)
+}
+
+/// Pushes the value that is cached under a digest. If there is none, `make` pushes it.
+fn cached(
+    stack: &mut Stack<'_>,
+    digest: &[u8],
+    make: impl FnOnce(&mut Stack<'_>) -> error::Result<Found>,
+) -> error::Result<Found> {
+    let known = stack.push_field(COMPILED, digest)?;
+    if stack.get(known) != Item::Nil {
+        return Ok(Ok(known));
+    }
+    let made = make(stack)?;
+    if let Ok(slot) = made {
+        stack.push_text(digest)?;
+        stack.push_copy(slot)?;
+        stack.set_field(COMPILED)?;
+    }
+    Ok(made)
+}
+
+fn push_script(stack: &mut Stack<'_>, script: &Script, host: &mut dyn Host) -> error::Result<Found> {
+    let (flags, code) = match split_header(&script.source) {
+        Ok(parts) => parts,
+        Err(reason) => return Ok(Err(reason)),
+    };
+    flags.iter().for_each(|flag| pass_flag_to_host(flag.as_bytes(), host));
+    cached(stack, &script.digest, |stack| Ok(compile(stack, code, Some(ENVIRONMENT))))
+}
+
+fn call_script(stack: &mut Stack<'_>, script: &Script, host: &mut dyn Host) -> error::Result<Value> {
+    let (function, name) = match &script.caller.function {
+        Some(name) => (library::push_function(stack, script, name, host)?, name.as_bytes()),
+        None => (push_script(stack, script, host)?, &script.digest[..]),
+    };
+    let function = match function {
+        Ok(function) => function,
+        Err(reason) => return Ok(Value::error(reason)),
+    };
+    stack.push_copy(RUN)?;
+    let run = stack.top();
+    stack.push_copy(function)?;
+    stack.push_text(name)?;
+    for texts in [&script.keys, &script.arguments] {
+        stack.push_list(texts.iter(), |stack, text| stack.push_text(text))?;
+    }
+    stack.push_boolean(script.caller.function.is_some())?;
+    stack.push_number((script.seed % (1 << RANDOM_STATE_BITS)) as f64)?;
+    let mut caller = Caller { host, is_resp3: false, words: Vec::new() };
+    stack.call_for(&mut caller, stack.top() - run)?;
+    values::reply_of(stack, run, caller.is_resp3)
+}
+
+fn compile(stack: &mut Stack<'_>, code: &[u8], environment: Option<Slot>) -> Found {
+    match stack.load(code, CHUNK_NAME, environment) {
+        Ok(()) => Ok(stack.top()),
+        Err(error) => Err(format!("ERR Error compiling script (new function): {}", error.text())),
+    }
 }
 
 /// Passes a flag of the script or function that is about to run to the host. Only `no-writes` and `allow-oom`
 /// have an effect.
-fn pass_flag_to_host(flag: &str, host: &mut dyn Host) {
+fn pass_flag_to_host(flag: &[u8], host: &mut dyn Host) {
     match flag {
-        "no-writes" => host.forbid_writes(),
-        "allow-oom" => host.allow_oom(),
+        b"no-writes" => host.forbid_writes(),
+        b"allow-oom" => host.allow_oom(),
         _ => {}
     }
 }
@@ -310,48 +278,13 @@ fn split_header(source: &[u8]) -> Result<(Vec<&'static str>, &[u8]), String> {
     Ok((given, code))
 }
 
-/// Returns an error's text, with the script's line, as a second result for `sandbox.lua` to raise. An error
-/// that mlua raises would keep a traceback in Rust's memory, outside Lua's limit, until Lua collects it. A
-/// script can make both the size and the delay large.
-fn raised_by_lua(
-    lua: &Lua,
-    result: mlua::Result<mlua::Value>,
-) -> mlua::Result<(mlua::Value, Option<String>)> {
-    let error = match result {
-        Ok(value) => return Ok((value, None)),
-        Err(error) => error_message(&error),
-    };
-    let error = match line(lua) {
-        Some(line) if error != NO_MEMORY => format!("user_script:{line}: {error}"),
-        _ => error,
-    };
-    Ok((mlua::Value::Nil, Some(error)))
-}
-
-fn failure(error: mlua::Error) -> ScriptAbort {
-    match error_message(&error) {
-        parts if parts.starts_with(NO_MEMORY) => {
+fn failure(error: Error) -> ScriptAbort {
+    match error {
+        Error::NoMemory => {
             ScriptAbort::because(format_args!("needs more than {MEMORY_MAX_BYTES} bytes of memory"))
         }
-        parts => ScriptAbort::because(format_args!("failed: {}", parts.lines().next().unwrap_or_default())),
+        _ => {
+            ScriptAbort::because(format_args!("failed: {}", error.text().lines().next().unwrap_or_default()))
+        }
     }
-}
-
-/// Returns an error's message without mlua's wrapping and traceback.
-fn error_message(error: &mlua::Error) -> String {
-    match error {
-        mlua::Error::CallbackError { cause, .. } => error_message(cause),
-        mlua::Error::RuntimeError(message) | mlua::Error::SyntaxError { message, .. } => message.clone(),
-        mlua::Error::MemoryError(_) => NO_MEMORY.to_owned(),
-        other => other.to_string(),
-    }
-}
-
-/// Returns the script's current line. A tail call can make it unknown.
-fn line(lua: &Lua) -> Option<usize> {
-    (1..FRAMES_MAX).find_map(|level| {
-        lua.inspect_stack(level, |frame| {
-            frame.current_line().filter(|_| frame.source().source.as_deref() == Some(CHUNK_NAME))
-        })?
-    })
 }

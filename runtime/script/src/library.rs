@@ -7,15 +7,23 @@ use dkc_kv::operation::Script;
 use dkc_resp::settings;
 use dkc_resp::settings::Library;
 use dkc_tablet::evaluation::Host;
-use mlua::{Function, LuaString, Table};
 
-use super::arguments::fail;
-use super::{FLAGS, Interpreter, compile, digest, pass_flag_to_host};
+use super::error::{self, fail};
+use super::lua::{Item, Slot, Stack};
+use super::{
+    ENVIRONMENT, FLAGS, Found, Interpreter, REGISTER, cached, compile, digest, pass_flag_to_host, with_limits,
+};
 
 /// The time limit for a library's top-level code, which is the same as in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// The limit on the total size of the names, descriptions and flags of one library.
 const DESCRIBED_MAX_BYTES: usize = 4 * 1024 * 1024;
+/// The places in the list that describes a registered function.
+const NAME: usize = 1;
+const CALLBACK: usize = 2;
+const DESCRIPTION: usize = 3;
+const FLAG_LIST: usize = 4;
+const NOT_FOUND: &str = "ERR Function not found";
 const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
 fn is_name(name: &str) -> bool {
@@ -48,30 +56,54 @@ fn split_header(source: &[u8]) -> Result<(&str, &str), String> {
 /// Copies the name, description and flags of one registered function out of Lua, and adds their size to
 /// `bytes`. Fails if that exceeds `DESCRIBED_MAX_BYTES`. Lua stores a string only once, however many
 /// functions or flags refer to it, so Lua's memory limit does not bound the copies.
-fn describe_function(function: &Table, bytes: &mut usize) -> mlua::Result<settings::Function> {
-    let mut copy = |text: LuaString| {
-        *bytes += size_of::<String>() + text.as_bytes().len();
-        if *bytes > DESCRIBED_MAX_BYTES { fail("too large") } else { Ok(text.to_str()?.to_owned()) }
+fn describe_function(
+    stack: &mut Stack<'_>,
+    function: Slot,
+    bytes: &mut usize,
+) -> error::Result<settings::Function> {
+    let mut copy = |stack: &Stack<'_>, slot| {
+        let text = match stack.get(slot) {
+            Item::Text(text) => str::from_utf8(text).or_else(fail)?.to_owned(),
+            Item::Number(number) => number.to_string(),
+            _ => return fail("not a string"),
+        };
+        *bytes += size_of::<String>() + text.len();
+        if *bytes > DESCRIBED_MAX_BYTES { fail("too large") } else { Ok(text) }
     };
-    let flags: Table = function.raw_get(4)?;
-    Ok(settings::Function {
-        name: copy(function.raw_get(1)?)?,
-        description: function.raw_get::<Option<LuaString>>(3)?.map(&mut copy).transpose()?,
-        flags: flags.sequence_values().map(|flag| copy(flag?)).collect::<mlua::Result<_>>()?,
-    })
+    let (name, description) =
+        (stack.push_element(function, NAME)?, stack.push_element(function, DESCRIPTION)?);
+    let mut described = settings::Function {
+        name: copy(stack, name)?,
+        description: (stack.get(description) != Item::Nil).then(|| copy(stack, description)).transpose()?,
+        flags: Vec::new(),
+    };
+    for_each_flag(stack, function, |stack, flag| copy(stack, flag).map(|flag| described.flags.push(flag)))?;
+    Ok(described)
+}
+
+fn for_each_flag<'s>(
+    stack: &mut Stack<'s>,
+    function: Slot,
+    visit: impl FnMut(&mut Stack<'s>, Slot) -> error::Result<()>,
+) -> error::Result<()> {
+    let flags = stack.push_element(function, FLAG_LIST)?;
+    if stack.get(flags) == Item::Table { stack.for_each_element(flags, visit) } else { fail("not a list") }
 }
 
 /// Runs a library's code, and returns its name and the functions that it registers. The error is the text for
 /// the client.
 pub fn library(source: &[u8]) -> Result<(String, Library), String> {
     let name = split_header(source)?.0.to_owned();
-    let interpreter = Interpreter::new().map_err(|ended| ended.0)?;
-    let registered = interpreter
-        .with_timeout(LOAD_TIMEOUT, || interpreter.register_functions(source))
+    let mut interpreter = Interpreter::new().map_err(|ended| ended.0)?;
+    let stack = &mut interpreter.lua.stack();
+    let registered = with_limits(stack, LOAD_TIMEOUT, |stack| register_functions(stack, source))
         .map_err(|_| "ERR FUNCTION LOAD timeout")??;
-    let mut bytes = 0;
-    let functions: mlua::Result<Vec<_>> =
-        registered.sequence_values().map(|function| describe_function(&function?, &mut bytes)).collect();
+    let (mut bytes, mut all) = (0, Vec::new());
+    let functions = stack
+        .for_each_element(registered, |stack, function| {
+            describe_function(stack, function, &mut bytes).map(|described| all.push(described))
+        })
+        .map(|()| all);
     let refused = |reason: &str| Err(format!("ERR Error registering functions: ERR {reason}"));
     match functions {
         Err(_) if bytes > DESCRIBED_MAX_BYTES => {
@@ -95,42 +127,46 @@ pub fn library(source: &[u8]) -> Result<(String, Library), String> {
     }
 }
 
-impl Interpreter {
-    /// Runs a library's code, and returns a table of its functions, indexed both by position and by lowercase
-    /// name. Each function is a list of name, callback, description and flags.
-    fn register_functions(&self, source: &[u8]) -> mlua::Result<Result<Table, String>> {
-        let code = match split_header(source)
-            .and_then(|(_, code)| compile(&self.lua, code.as_bytes(), self.environment.clone()))
-        {
-            Ok(code) => code,
-            Err(reason) => return Ok(Err(reason.replacen("script (new function)", "function", 1))),
-        };
-        let (registered, reason): (Option<Table>, LuaString) = self.register.call(code)?;
-        Ok(registered
-            .ok_or_else(|| format!("ERR Error registering functions: ERR {}", reason.to_string_lossy())))
+/// Runs a library's code, and pushes a table of its functions, indexed both by position and by lowercase
+/// name.
+fn register_functions(stack: &mut Stack<'_>, source: &[u8]) -> error::Result<Found> {
+    stack.push_copy(REGISTER)?;
+    let registered = stack.top();
+    let compiled =
+        split_header(source).and_then(|(_, code)| compile(stack, code.as_bytes(), Some(ENVIRONMENT)));
+    if let Err(reason) = compiled {
+        return Ok(Err(reason.replacen("script (new function)", "function", 1)));
     }
+    stack.call(1, 2)?;
+    Ok(match (stack.get(registered), stack.get(registered + 1)) {
+        (Item::Table, _) => Ok(registered),
+        (_, Item::Text(reason)) => {
+            Err(format!("ERR Error registering functions: ERR {}", String::from_utf8_lossy(reason)))
+        }
+        _ => Err("ERR Error registering functions: ERR unknown error".into()),
+    })
+}
 
-    pub(super) fn function(
-        &self,
-        script: &Script,
-        name: &str,
-        host: &mut dyn Host,
-    ) -> mlua::Result<Result<Function, String>> {
-        let digest = self.lua.create_string(&script.digest)?;
-        let registered = match self
-            .compiled
-            .raw_get(&digest)
-            .map(Ok)
-            .or_else(|_| self.register_functions(&script.source))?
-        {
-            Ok(registered) => registered,
-            Err(reason) => return Ok(Err(reason)),
-        };
-        self.compiled.raw_set(digest, &registered)?;
-        let Ok(function) = registered.raw_get::<Table>(name.to_ascii_lowercase()) else {
-            return Ok(Err("ERR Function not found".into()));
-        };
-        function.raw_get::<Vec<String>>(4)?.iter().for_each(|flag| pass_flag_to_host(flag, host));
-        function.raw_get(2).map(Ok)
+/// Pushes the callback of a function, and passes its flags to the host.
+pub(super) fn push_function(
+    stack: &mut Stack<'_>,
+    script: &Script,
+    name: &str,
+    host: &mut dyn Host,
+) -> error::Result<Found> {
+    let registered = match cached(stack, &script.digest, |stack| register_functions(stack, &script.source))? {
+        Ok(registered) => registered,
+        Err(reason) => return Ok(Err(reason)),
+    };
+    let function = stack.push_field(registered, name.to_ascii_lowercase().as_bytes())?;
+    if stack.get(function) != Item::Table {
+        return Ok(Err(NOT_FOUND.into()));
     }
+    for_each_flag(stack, function, |stack, flag| {
+        if let Item::Text(flag) = stack.get(flag) {
+            pass_flag_to_host(flag, host);
+        }
+        Ok(())
+    })?;
+    stack.push_element(function, CALLBACK).map(Ok)
 }

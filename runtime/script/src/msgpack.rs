@@ -1,45 +1,42 @@
 //! Implements `cmsgpack` for the MessagePack types that Lua can represent. Each value is written in its
 //! shortest form.
 
-use mlua::{Error, Lua, Result, Value};
+use crate::arguments::{DEPTH_MAX, append, check_size};
+use crate::error::{Result, fail};
+use crate::lua::{Item, Native, Slot, Stack};
 
-use crate::arguments::{
-    Arguments, DEPTH_MAX, Native, Results, append, build_values, check_size, fail, number_of, shape,
-};
-
-pub(crate) const NATIVES: &[(&str, Native)] = &[
+pub(crate) const NATIVES: &[Native] = &[
     ("pack", pack),
-    ("unpack", |lua, all| unpack(lua, all, None)),
-    ("unpack_one", |lua, all| unpack(lua, all, Some((1.0, all.number_or(2, 0.0)?)))),
-    ("unpack_limit", |lua, all| unpack(lua, all, Some((all.number(2)?, all.number_or(3, 0.0)?)))),
+    ("unpack", |stack| unpack(stack, f64::MAX, 0.0).map(drop)),
+    ("unpack_one", |stack| unpack_part(stack, 1.0, 2)),
+    ("unpack_limit", |stack| stack.number(2).and_then(|count| unpack_part(stack, count, 3))),
 ];
 
 /// Deeper tables are written as nil.
 const PACKED_DEPTH_MAX: usize = 16;
 
-fn pack(lua: &Lua, all: &Arguments) -> Result<Value> {
-    if all.count == 0 {
-        return Err(all.bad(0, "MessagePack pack needs input."));
+fn pack(stack: &mut Stack<'_>) -> Result<()> {
+    if stack.argument_count() == 0 {
+        return Err(stack.bad(0, "MessagePack pack needs input."));
     }
     let mut out = Vec::new();
-    (1..=all.count).try_for_each(|place| put(lua, &all.value(place)?, 0, &mut out))?;
-    lua.create_string(out).map(Value::String)
+    (1..=stack.argument_count()).try_for_each(|place| put(stack, place, 0, &mut out))?;
+    stack.push_text(&out)
 }
 
-fn put(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    match (value, number_of(value)) {
-        (_, Some(number)) => put_number(number, out),
-        (Value::Boolean(is), _) => out.push(0xc2 + u8::from(*is)),
-        (Value::String(text), _) => {
-            let text = text.as_bytes();
+fn put(stack: &mut Stack<'_>, slot: Slot, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    match stack.get(slot) {
+        Item::Number(number) => put_number(number, out),
+        Item::Boolean(is) => out.push(0xc2 + u8::from(is)),
+        Item::Text(text) => {
             match text.len() {
                 length @ ..32 => out.push(0xa0 | length as u8),
                 length => put_unsigned(0xd9, 0, length as u64, out),
             }
-            append(out, &text)?;
+            append(out, text)?;
         }
-        (Value::Table(table), _) if depth < PACKED_DEPTH_MAX => {
-            let (count, greatest) = shape(lua, table)?;
+        Item::Table if depth < PACKED_DEPTH_MAX => {
+            let (count, greatest) = stack.shape(slot)?;
             let is_array = greatest == Some(count);
             let (short, long) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
             if count < 16 {
@@ -47,11 +44,12 @@ fn put(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> 
             } else {
                 put_unsigned(long, 1, count as u64, out);
             }
-            let mut put = |value: Value| put(lua, &value, depth + 1, out);
+            let mut put = |stack: &mut Stack<'_>, slot| put(stack, slot, depth + 1, out);
             if is_array {
-                table.sequence_values().try_for_each(|value| put(value?))?;
+                stack.for_each_element(slot, put)?;
             } else {
-                table.for_each(|name, value| put(name).and_then(|()| put(value)))?;
+                stack
+                    .for_each(slot, |stack, name, value| put(stack, name).and_then(|()| put(stack, value)))?;
             }
         }
         _ => out.push(0xc0),
@@ -92,78 +90,76 @@ fn put_marked(mark: u8, power: u8, number: u64, out: &mut Vec<u8>) {
     out.extend(&number.to_be_bytes()[8 - (1 << power)..]);
 }
 
-/// Decodes values. `part` is an optional count and offset. With it, the first result is the next offset, or
-/// -1 at the end of the input.
-fn unpack(lua: &Lua, all: &Arguments, part: Option<(f64, f64)>) -> Result<Value> {
-    let text = all.text(1)?;
-    let text = text.as_bytes();
-    let (count, offset) = part.unwrap_or((f64::MAX, 0.0));
+/// Decodes at most `count` values, from the offset in the argument at `offset_place`. The first result is the
+/// next offset, or -1 at the end of the input.
+fn unpack_part(stack: &mut Stack<'_>, count: f64, offset_place: usize) -> Result<()> {
+    let offset = stack.number_or(offset_place, 0.0)?;
+    stack.push_nil()?;
+    let next = unpack(stack, count, offset)?;
+    stack.replace_with_number(stack.argument_count() + 1, next.map_or(-1.0, |next| next as f64))
+}
+
+/// Pushes at most `count` values, and returns the next offset unless the input has ended.
+fn unpack(stack: &mut Stack<'_>, count: f64, offset: f64) -> Result<Option<usize>> {
+    let text = stack.text(1)?;
     let Some(rest) = text.get(offset as usize..).filter(|_| count >= 0.0 && offset >= 0.0) else {
         return fail(format_args!("Invalid request to unpack with offset of {offset} and limit of {count}."));
     };
-    let mut parser = Parser { lua, rest };
-    build_values(lua, rest.len(), || {
-        let mut results = Results { count: usize::from(part.is_some()), ..Results::new(lua)? };
-        while !parser.rest.is_empty() && results.count as f64 <= count {
-            results.push(parser.value(0)?)?;
+    let mut parser = Parser { rest };
+    for _ in 0..count as usize {
+        if parser.rest.is_empty() {
+            break;
         }
-        if part.is_some() {
-            results.all.raw_set(
-                1,
-                if parser.rest.is_empty() { -1 } else { (text.len() - parser.rest.len()) as i64 },
-            )?;
-        }
-        results.end()
-    })
+        parser.push_value(stack, 0)?;
+    }
+    Ok((!parser.rest.is_empty()).then_some(text.len() - parser.rest.len()))
 }
 
 struct Parser<'a> {
-    lua: &'a Lua,
     rest: &'a [u8],
 }
 
 impl<'a> Parser<'a> {
     fn take(&mut self, length: u64) -> Result<&'a [u8]> {
-        self.rest.split_off(..length as usize).ok_or_else(|| Error::runtime("Missing bytes in input."))
+        self.rest.split_off(..length as usize).map_or_else(|| fail("Missing bytes in input."), Ok)
     }
 
     fn read_unsigned(&mut self, power: u8) -> Result<u64> {
         Ok(self.take(1 << power)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value> {
+    fn push_value(&mut self, stack: &mut Stack<'_>, depth: usize) -> Result<()> {
         let mark = self.take(1)?[0];
-        Ok(match mark {
-            ..0x80 | 0xe0.. => Value::Number((mark as i8).into()),
-            0xc0 => Value::Nil,
-            0xc2 | 0xc3 => Value::Boolean(mark == 0xc3),
-            0xca => Value::Number(f32::from_bits(self.read_unsigned(2)? as u32).into()),
-            0xcb => Value::Number(f64::from_bits(self.read_unsigned(3)?)),
-            0xcc..=0xcf => Value::Number(self.read_unsigned(mark - 0xcc)?.cast_signed() as f64),
+        match mark {
+            ..0x80 | 0xe0.. => stack.push_number((mark as i8).into()),
+            0xc0 => stack.push_nil(),
+            0xc2 | 0xc3 => stack.push_boolean(mark == 0xc3),
+            0xca => stack.push_number(f32::from_bits(self.read_unsigned(2)? as u32).into()),
+            0xcb => stack.push_number(f64::from_bits(self.read_unsigned(3)?)),
+            0xcc..=0xcf => stack.push_number(self.read_unsigned(mark - 0xcc)?.cast_signed() as f64),
             0xd0..=0xd3 => {
                 let unused = 64 - (8 << (mark - 0xd0));
-                Value::Number(((self.read_unsigned(mark - 0xd0)? << unused) as i64 >> unused) as f64)
+                stack.push_number(((self.read_unsigned(mark - 0xd0)? << unused) as i64 >> unused) as f64)
             }
             0xa0..=0xbf | 0xd9..=0xdb => {
                 let length =
                     if mark < 0xc0 { (mark & 0x1f).into() } else { self.read_unsigned(mark - 0xd9)? };
-                Value::String(self.lua.create_string(self.take(length)?)?)
+                stack.push_text(self.take(length)?)
             }
             0x80..=0x9f | 0xdc..=0xdf if depth < DEPTH_MAX => {
                 let count =
                     if mark < 0xc0 { (mark & 0x0f).into() } else { self.read_unsigned(1 + (mark & 1))? };
-                let table = self.lua.create_table()?;
-                for index in 1..=count {
-                    let name = if matches!(mark, 0x90..=0xdd) {
-                        Value::Number(index as f64)
-                    } else {
-                        self.value(depth + 1)?
-                    };
-                    table.raw_set(name, self.value(depth + 1)?)?;
-                }
-                Value::Table(table)
+                let table = stack.push_table(0)?;
+                (1..=count as usize).try_for_each(|place| {
+                    self.push_value(stack, depth + 1)?;
+                    if matches!(mark, 0x90..=0xdd) {
+                        return stack.set_element(table, place);
+                    }
+                    self.push_value(stack, depth + 1)?;
+                    stack.set_field(table)
+                })
             }
-            _ => return fail("Bad data format in input."),
-        })
+            _ => fail("Bad data format in input."),
+        }
     }
 }

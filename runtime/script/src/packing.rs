@@ -1,10 +1,10 @@
 //! Implements `struct`, which packs and unpacks C structures with the type sizes of 64-bit Linux.
 
-use mlua::{Lua, Result, Value};
+use crate::arguments::{append, check_size};
+use crate::error::{Result, fail};
+use crate::lua::{Item, Native, Stack};
 
-use crate::arguments::{Arguments, Native, Results, append, check_size, fail, number_of};
-
-pub(crate) const NATIVES: &[(&str, Native)] = &[("pack", pack), ("unpack", unpack), ("size", size)];
+pub(crate) const NATIVES: &[Native] = &[("pack", pack), ("unpack", unpack), ("size", size)];
 
 const NUMBER_MAX_BYTES: usize = 8;
 /// Lua passes no more values than this in one call.
@@ -18,10 +18,8 @@ struct Field {
     is_big_endian: bool,
 }
 
-fn fields(all: &Arguments) -> Result<Vec<Field>> {
-    let format = all.text(1)?;
-    let format = format.as_bytes();
-    let (mut rest, mut fields, mut alignment_max, mut is_big_endian) = (&format[..], Vec::new(), 1, false);
+fn fields(stack: &mut Stack<'_>) -> Result<Vec<Field>> {
+    let (mut rest, mut fields, mut alignment_max, mut is_big_endian) = (stack.text(1)?, Vec::new(), 1, false);
     while let Some(&letter) = rest.split_off_first() {
         let mut counted = |default: usize| {
             let digits = rest
@@ -58,10 +56,10 @@ fn fields(all: &Arguments) -> Result<Vec<Field>> {
                     return fail(format_args!("integral size {bytes} is not from 1 to {NUMBER_MAX_BYTES}"));
                 }
             },
-            _ => return Err(all.bad(1, &format!("invalid format option '{}'", char::from(letter)))),
+            _ => return Err(stack.bad(1, &format!("invalid format option '{}'", char::from(letter)))),
         };
         if fields.len() == FIELDS_MAX {
-            return Err(all.bad(1, "too many fields"));
+            return Err(stack.bad(1, "too many fields"));
         }
         let alignment = if letter == b'c' { 1 } else { bytes.min(alignment_max).max(1) };
         fields.push(Field { letter, bytes, alignment, is_big_endian });
@@ -69,74 +67,67 @@ fn fields(all: &Arguments) -> Result<Vec<Field>> {
     Ok(fields)
 }
 
-fn pack(lua: &Lua, all: &Arguments) -> Result<Value> {
+fn pack(stack: &mut Stack<'_>) -> Result<()> {
     let (mut out, mut place) = (Vec::new(), 1);
-    for Field { letter, bytes, alignment, is_big_endian } in fields(all)? {
+    for Field { letter, bytes, alignment, is_big_endian } in fields(stack)? {
         let at = out.len().next_multiple_of(alignment);
         check_size(at)?;
         out.resize(at, 0);
         place += usize::from(letter != b'x');
         let bits = match letter {
             b'c' | b's' => {
-                let text = all.text(place)?;
-                let text = text.as_bytes();
+                let text = stack.text(place)?;
                 let text = if bytes == 0 {
-                    &text[..]
+                    text
                 } else {
-                    text.get(..bytes).ok_or_else(|| all.bad(place, "string too short"))?
+                    text.get(..bytes).ok_or_else(|| stack.bad(place, "string too short"))?
                 };
                 append(&mut out, text)?;
                 out.extend((letter == b's').then_some(0));
                 continue;
             }
             b'x' => 0,
-            b'f' => (all.number(place)? as f32).to_bits().into(),
-            b'd' => all.number(place)?.to_bits(),
-            _ => all.number(place)? as i128 as u64,
+            b'f' => (stack.number(place)? as f32).to_bits().into(),
+            b'd' => stack.number(place)?.to_bits(),
+            _ => stack.number(place)? as i128 as u64,
         };
         out.extend(&bits.to_le_bytes()[..bytes]);
         if is_big_endian {
             out[at..].reverse();
         }
     }
-    lua.create_string(out).map(Value::String)
+    stack.push_text(&out)
 }
 
-fn unpack(lua: &Lua, all: &Arguments) -> Result<Value> {
-    let text = all.text(2)?;
-    let text = text.as_bytes();
-    let too_short = || all.bad(2, "data string too short");
-    let mut at = (all.number_or(3, 1.0)? as u32)
+fn unpack(stack: &mut Stack<'_>) -> Result<()> {
+    let text = stack.text(2)?;
+    let too_short = |stack: &Stack<'_>| stack.bad(2, "data string too short");
+    let mut at = (stack.number_or(3, 1.0)? as u32)
         .checked_sub(1)
-        .ok_or_else(|| all.bad(3, "offset must be 1 or greater"))? as usize;
-    let mut results = Results::new(lua)?;
-    for field in fields(all)? {
+        .ok_or_else(|| stack.bad(3, "offset must be 1 or greater"))? as usize;
+    for field in fields(stack)? {
         at = at.next_multiple_of(field.alignment);
-        let rest = text.get(at..).ok_or_else(too_short)?;
+        let rest = text.get(at..).ok_or_else(|| too_short(stack))?;
         let length = match (field.letter, field.bytes) {
-            (b's', _) => rest
-                .iter()
-                .position(|byte| *byte == 0)
-                .map_or_else(|| fail("unfinished string in data"), Ok)?,
-            (_, 0) => {
-                let Some(length) = number_of(&results.all.raw_get(results.count)?) else {
-                    return fail("format 'c0' needs a previous size");
-                };
-                results.count -= 1;
-                length as usize
-            }
+            (b's', _) => memchr::memchr(0, rest).map_or_else(|| fail("unfinished string in data"), Ok)?,
+            (_, 0) => match stack.get(stack.top()) {
+                Item::Number(length) if stack.top() > stack.argument_count() => {
+                    stack.pop(1);
+                    length as usize
+                }
+                _ => return fail("format 'c0' needs a previous size"),
+            },
             (_, bytes) => bytes,
         };
-        let bytes = rest.get(..length).ok_or_else(too_short)?;
+        let bytes = rest.get(..length).ok_or_else(|| too_short(stack))?;
         at += length + usize::from(field.letter == b's');
         match field.letter {
             b'x' => {}
-            b'c' | b's' => results.push(lua.create_string(bytes)?)?,
-            _ => results.push(number(&field, bytes))?,
+            b'c' | b's' => stack.push_text(bytes)?,
+            _ => stack.push_number(number(&field, bytes))?,
         }
     }
-    results.push(at + 1)?;
-    results.end()
+    stack.push_number((at + 1) as f64)
 }
 
 fn number(field: &Field, bytes: &[u8]) -> f64 {
@@ -151,10 +142,12 @@ fn number(field: &Field, bytes: &[u8]) -> f64 {
     }
 }
 
-fn size(_: &Lua, all: &Arguments) -> Result<Value> {
+fn size(stack: &mut Stack<'_>) -> Result<()> {
+    let fields = fields(stack)?;
     let add = |at: usize, field: &Field| match field.bytes {
-        0 => Err(all.bad(1, "options 's' and 'c0' have no fixed size")),
+        0 => Err(stack.bad(1, "options 's' and 'c0' have no fixed size")),
         bytes => Ok(at.next_multiple_of(field.alignment) + bytes),
     };
-    Ok(Value::Number(fields(all)?.iter().try_fold(0, add)? as f64))
+    let size = fields.iter().try_fold(0, add)?;
+    stack.push_number(size as f64)
 }

@@ -1,5 +1,5 @@
 -- Builds the sandbox. Returns the environment and the functions that run a script and load a library.
-local libraries, null, check_time, words_of, line, stage_plain_command, build_cjson, install_random = ...
+local libraries, null, check_time, line, build_cjson, install_random = ...
 
 -- Lua 5.1 matches patterns recursively without a depth limit, so a long pattern could overflow the stack.
 local PATTERN_MAX_BYTES = 4096
@@ -11,10 +11,7 @@ local POSITION_MIN = -2 ^ 16
 local ERROR_MAX_BYTES = 4096
 local NO_MEMORY = "not enough memory"
 
-local select, type = select, type
-
--- The host callback and the RESP version of the running script.
-local call, is_resp3
+local abs, select, type, unpack = math.abs, select, type, unpack
 
 local globals = { coroutine = coroutine, math = math, string = string, table = table, _VERSION = _VERSION }
 for name in ([[assert collectgarbage error gcinfo getmetatable ipairs next pairs rawequal rawget select
@@ -23,29 +20,10 @@ for name in ([[assert collectgarbage error gcinfo getmetatable ipairs next pairs
 end
 getmetatable("").__metatable = false
 
--- Rust's functions return an error as their second result.
-local function checked(result, problem)
-  if problem then error(problem, 0) end
-  return result
-end
-
-local encode_json, decode_json = libraries.cjson.encode, libraries.cjson.decode
-for name, library in pairs(libraries) do
-  globals[name] = library
-  for verb, native in pairs(library) do
-    local has_many_results = verb:find("^unpack")
-    library[verb] = function(...)
-      local result, problem = native({ ... }, select("#", ...))
-      if problem then error(problem, 0) end
-      if has_many_results then return unpack(result, 1, result.n) end
-      return result
-    end
-  end
-end
-
+for name, library in pairs(libraries) do globals[name] = library end
 globals.cmsgpack._NAME, globals.cmsgpack._VERSION = "cmsgpack", "lua-cmsgpack 0.4.0"
 local reset_json
-globals.cjson, reset_json = build_cjson(encode_json, decode_json, null)
+globals.cjson, reset_json = build_cjson(libraries.cjson.encode, libraries.cjson.decode, null)
 local seed_random = install_random()
 
 for _, name in ipairs({ "find", "gmatch", "gsub", "match" }) do
@@ -60,7 +38,7 @@ end
 string.gfind = string.gmatch
 
 function globals.unpack(list, first, last)
-  if not (math.abs(first or 1) < INDEX_MAX and math.abs(last or #list) < INDEX_MAX) then
+  if not (abs(first or 1) < INDEX_MAX and abs(last or #list) < INDEX_MAX) then
     error("too many results to unpack")
   end
   -- Omit unused arguments, because each one occupies a stack slot that a result could use.
@@ -95,20 +73,6 @@ redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.4.7", 0x070407
 
-local function send(...)
-  if stage_plain_command(...) then return call(is_resp3) end
-  return call(is_resp3, { ... }, select("#", ...))
-end
-
-function redis.pcall(...) return checked(send(...)) end
-
-function redis.call(...)
-  local answer, problem = send(...)
-  if problem then error(problem, 0) end
-  if type(answer) == "table" and answer.err then error(answer) end
-  return answer
-end
-
 function redis.status_reply(text)
   if type(text) ~= "string" then return { err = "ERR wrong number or type of arguments" } end
   return { ok = text }
@@ -118,18 +82,6 @@ function redis.error_reply(text)
   if type(text) ~= "string" then return redis.status_reply(text) end
   text = text:gsub("^%-", "")
   return { err = text:find(" ") and text or "ERR " .. text }
-end
-
-function redis.setresp(version)
-  version = tonumber(version)
-  if version ~= 2 and version ~= 3 then error({ err = "ERR RESP version must be 2 or 3." }) end
-  is_resp3 = version == 3
-end
-
-function redis.acl_check_cmd(...)
-  local answer = checked(call(true, { ... }, select("#", ...), true))
-  if type(answer) == "table" then error(answer) end
-  return answer
 end
 
 -- The functions registered so far. It is nil unless a library is being loaded.
@@ -160,9 +112,9 @@ function redis.log() end
 function redis.breakpoint() return false end
 function redis.debug() end
 
--- Rewrites an error from this file or from Rust, so that it names the line in the client's script.
+-- Rewrites an error from this file, so that it names the line in the client's script.
 local function own(problem)
-  local words = words_of(problem) or type(problem) == "string" and problem:match("^sandbox:%d+: (.*)")
+  local words = type(problem) == "string" and problem:match("^sandbox:%d+: (.*)")
   local at = words and words ~= NO_MEMORY and line()
   return at and "user_script:" .. at .. ": " .. words or words or problem
 end
@@ -271,14 +223,14 @@ local function register(library)
   return is_ok and all or nil, tostring(problem):sub(1, ERROR_MAX_BYTES)
 end
 
-local function run(script, digest, keys, arguments, host, is_function, seed)
+local function run(script, digest, keys, arguments, is_function, seed)
   seed_random(seed)
   reset_json()
   if is_collector_changed then reset_collector() end
-  globals.KEYS, globals.ARGV, call, is_resp3, failed_at = keys, arguments, host, false, nil
+  globals.KEYS, globals.ARGV, failed_at = keys, arguments, nil
   local is_ok, result = xpcall(is_function and function() return script(keys, arguments) end or script, locate)
-  globals.KEYS, globals.ARGV, call = nil, nil, nil
-  if is_ok then return result, is_resp3 end
+  globals.KEYS, globals.ARGV = nil, nil
+  if is_ok then return result end
   if result == NO_MEMORY then error(result, 0) end
   local words = type(result) == "table" and rawget(result, "err")
   if type(words) ~= "string" then

@@ -17,6 +17,7 @@ impl Host for Echo {
     }
 
     fn call(&mut self, message: &[Bytes]) -> Result<Value, ScriptAbort> {
+        assert!(message[0] != "panic", "asked to panic");
         if message[0] == "end" {
             Err(ScriptAbort::because("was asked to"))
         } else {
@@ -159,7 +160,7 @@ fn sandbox_escapes_and_stack_overflows_are_errors() {
 
 /// Runs scripts one after the other in the same interpreter, and returns their results.
 fn run_together<const N: usize>(sources: [&str; N]) -> [Value; N] {
-    let interpreter = Interpreter::new().unwrap();
+    let mut interpreter = Interpreter::new().unwrap();
     sources.map(|source| {
         let (digest, source) = (digest(source.as_bytes()), source.to_owned().into());
         interpreter.run(&Script { source, digest, ..Script::default() }, LONG, &mut Echo).unwrap()
@@ -228,25 +229,65 @@ fn the_collectors_settings_do_not_reach_the_next_script() {
 
 #[test]
 fn iterating_over_emptied_tables_is_aborted() {
-    let interpreter = Interpreter::new().unwrap();
-    let lua = &interpreter.lua;
+    let mut lua = Lua::new(MEMORY_MAX_BYTES);
+    let stack = &mut lua.stack();
     let source = "local emptied, all = {}, {}
         for n = 1, 2^18 do emptied[n] = n end
         local set = {set = emptied}
         for n = 1, 2^18 do emptied[n], all[n] = nil, set end
         return all";
-    let all: mlua::Value = lua.load(source).eval().unwrap();
+    stack.load(source.as_bytes(), CHUNK_NAME, None).and_then(|()| stack.call(0, 1)).unwrap();
     let timeout = Duration::from_millis(20);
-    let returned = interpreter.with_timeout(timeout, || values::from_lua(lua, all.clone(), false));
-    assert_eq!(returned, Err(too_slow(timeout)));
-    for (name, native) in [json::NATIVES[0], msgpack::NATIVES[0]] {
-        let arguments = Arguments { name, all: lua.create_sequence_from([&all]).unwrap(), count: 1 };
+    assert_eq!(
+        with_limits(stack, timeout, |stack| values::reply_of(stack, 1, false)),
+        Err(too_slow(timeout))
+    );
+    for native in [&json::NATIVES[0], &msgpack::NATIVES[0]] {
+        stack.push_native(native).and_then(|()| stack.push_copy(1)).unwrap();
         assert_eq!(
-            interpreter.with_timeout(timeout, || native(lua, &arguments)),
+            with_limits(stack, timeout, |stack| stack.call(1, 1)),
             Err(too_slow(timeout)),
-            "{name}"
+            "{}",
+            native.0
         );
     }
+}
+
+#[test]
+fn a_panic_of_the_host_reaches_the_caller_even_if_the_script_catches_errors() {
+    for source in
+        ["pcall(redis.call, 'panic') return 1", "coroutine.wrap(function() redis.pcall('panic') end)()"]
+    {
+        let script = Script { source: source.into(), ..Script::default() };
+        let panic = std::panic::catch_unwind(move || Interpreter::new()?.run(&script, LONG, &mut Echo));
+        assert_eq!(panic.unwrap_err().downcast_ref(), Some(&"asked to panic"), "{source}");
+    }
+}
+
+#[test]
+fn decoders_refuse_what_lua_cannot_hold() {
+    let [no_key, not_a_number, many, most] = run_together([
+        "cmsgpack.unpack('\\129\\192\\1')",
+        "cmsgpack.unpack('\\129\\202\\127\\192\\0\\0\\1')",
+        "cmsgpack.unpack(('\\1'):rep(9000))",
+        "return select('#', cmsgpack.unpack_limit(('\\1'):rep(9000), 7000))",
+    ]);
+    assert!(is_error(&no_key, "table index is nil") && is_error(&not_a_number, "table index is NaN"));
+    assert!(is_error(&many, "too many results"), "{many:?}");
+    assert_eq!(most, Value::Integer(7001));
+}
+
+#[test]
+fn a_library_may_fail_with_any_value() {
+    let error = "error(setmetatable({}, {__tostring = function() return {sub = function() end} end}))";
+    let refused = library(format!("#!lua name=x\n{error}").as_bytes()).unwrap_err();
+    assert_eq!(refused, "ERR Error registering functions: ERR unknown error");
+}
+
+#[test]
+fn the_code_of_a_library_cannot_call_a_command() {
+    let refused = library(b"#!lua name=one\nredis.call('ping')").unwrap_err();
+    assert!(refused.ends_with("redis.call can only be called inside a script invocation"), "{refused}");
 }
 
 #[test]
@@ -315,11 +356,12 @@ proptest! {
 /// depends on which of them was inserted first.
 #[test]
 fn every_byte_of_a_lua_string_affects_its_hash() {
-    let lua = limited_lua(StdLib::NONE).unwrap();
     let listed_first = |keys: [&[u8]; 2]| {
-        let table = lua.create_table_with_capacity(0, 4096).unwrap();
-        keys.iter().for_each(|key| table.raw_set(lua.create_string(key).unwrap(), true).unwrap());
-        table.pairs::<LuaString, bool>().next().unwrap().unwrap().0.as_bytes().to_vec()
+        let source = format!(
+            "local wide = {{{}}} wide[ARGV[1]] = true wide[ARGV[2]] = true return (next(wide))",
+            "[true] = nil,".repeat(4096)
+        );
+        run(&source, keys.map(Bytes::copy_from_slice).to_vec(), LONG).unwrap()
     };
     let record = [b'r'; 300];
     let collides = |place: &usize| {

@@ -2,129 +2,75 @@
 
 use bytes::Bytes;
 use dkc_kv::decimal::score_text;
-use dkc_kv::{SCRIPT_DEPTH_MAX, Score, VALUE_MAX_BYTES_LIMIT, Value as Answer};
+use dkc_kv::{SCRIPT_DEPTH_MAX, Score, VALUE_MAX_BYTES_LIMIT, Value};
 use dkc_tablet::double_answer_max_bytes;
-use mlua::{Either, Lua, LuaString, Result, Table, Value};
 
-use crate::arguments::{Arguments, build_values, check_size, fail, number_of};
-use crate::watch::check_time;
+use crate::error::{Result, fail};
+use crate::lua::{Item, Slot, Stack};
 
-fn bytes_of(text: &LuaString) -> Bytes {
-    Bytes::copy_from_slice(&text.as_bytes())
+/// Pushes a table with one field, such as `{ok = "OK"}`.
+fn push_marked<'s>(
+    stack: &mut Stack<'s>,
+    mark: &[u8],
+    push: impl FnOnce(&mut Stack<'s>) -> Result<()>,
+) -> Result<()> {
+    let table = stack.push_table(0)?;
+    stack.push_text(mark)?;
+    push(stack)?;
+    stack.set_field(table)
 }
 
-pub(crate) fn texts(lua: &Lua, all: &[Bytes]) -> Result<Table> {
-    build_values(lua, all.iter().map(|text| 1 + text.len()).sum(), || {
-        // mlua pushes a `str` directly, but makes a reference for any other kind of string.
-        let texts = all
-            .iter()
-            .map(|text| str::from_utf8(text).map_or(Either::Right(LuaString::wrap(text)), Either::Left));
-        lua.create_sequence_from(texts)
+/// Pushes a table with these keys and values.
+fn push_map<'v>(stack: &mut Stack<'_>, mut all: impl Iterator<Item = [&'v Value; 2]>) -> Result<()> {
+    let table = stack.push_table(0)?;
+    all.try_for_each(|pair| {
+        pair.into_iter().try_for_each(|half| push_reply(stack, half, true))?;
+        stack.set_field(table)
     })
 }
 
-fn list(lua: &Lua, all: impl ExactSizeIterator<Item = Result<Value>>) -> Result<Table> {
-    let table = lua.create_table_with_capacity(all.len(), 0)?;
-    for (index, value) in (1..).zip(all) {
-        table.raw_seti(index, value?)?;
-    }
-    Ok(table)
-}
-
-/// Formats a number that a script passes to a command, as Redis 7.4 does. An integer up to 2^62 keeps all its
-/// digits. Any other number gets the fewest digits that identify it, in the layout of `fpconv_dtoa`.
-fn argument_text(number: f64) -> String {
-    if number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64 {
-        return (number as i64).to_string();
-    }
-    let scientific = format!("{number:e}");
-    let Some((mantissa, exponent)) = scientific.split_once('e') else { return score_text(number) };
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    let decimals = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32 - 1 - exponent;
-    let is_plain = if decimals <= 0 { decimals > -8 } else { decimals < 7 || exponent.abs() < 4 };
-    if is_plain { number.to_string() } else { format!("{mantissa}e{exponent:+}") }
-}
-
-/// Converts the arguments of `redis.call` into a command. The inner error is the reply for invalid arguments.
-pub(crate) fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, &'static str>> {
-    let (mut parts, mut bytes) = (Vec::with_capacity(arguments.count), 0);
-    for place in 1..=arguments.count {
-        let value = arguments.value(place)?;
-        check_size(bytes + value.as_string().map_or(0, |text| text.as_bytes().len()))?;
-        let Some(word) =
-            value.as_string().map(bytes_of).or_else(|| Some(argument_text(number_of(&value)?).into()))
-        else {
-            return Ok(Err("ERR Lua redis lib command arguments must be strings or integers"));
-        };
-        bytes += word.len();
-        parts.push(word);
-    }
-    Ok(if parts.is_empty() {
-        Err("ERR Please specify at least one argument for this redis lib call")
-    } else {
-        Ok(parts)
-    })
-}
-
-pub(crate) fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
-    match answer {
-        Answer::Nil | Answer::Integer(_) => build_reply(lua, answer, is_resp3),
-        _ => build_values(lua, answer.size_bytes(), || build_reply(lua, answer, is_resp3)),
-    }
-}
-
-fn build_reply(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
-    let text = |text: &[u8]| lua.create_string(text).map(Value::String);
-    let marked = |mark: &str, value| lua.create_table_from([(mark, value)]).map(Value::Table);
-    let each = |answer| build_reply(lua, answer, is_resp3);
-    let in_pairs = |all: Vec<Answer>| {
-        list(lua, all.chunks(2).map(|pair| each(Answer::Array(pair.to_vec())))).map(Value::Table)
+pub(crate) fn push_reply(stack: &mut Stack<'_>, reply: &Value, is_resp3: bool) -> Result<()> {
+    let push_list = |stack: &mut Stack<'_>, all: &[Value]| {
+        stack.push_list(all.iter(), |stack, element| push_reply(stack, element, is_resp3))
     };
-    match answer {
-        Answer::Nil | Answer::NilArray => Ok(if is_resp3 { Value::Nil } else { Value::Boolean(false) }),
-        Answer::Boolean(is) => Ok(Value::Boolean(is)),
-        Answer::Integer(number) => Ok(Value::Number(number as f64)),
-        Answer::Remaining { .. } => fail("the host returns TTLs as numbers"),
-        Answer::Text(bytes) => text(&bytes),
-        Answer::Word(word) => marked("ok", text(&word)?),
-        Answer::Error(parts) => marked("err", text(&parts)?),
-        Answer::Fault(fault) => marked("err", text(fault.to_string().as_bytes())?),
-        Answer::Double(score) if is_resp3 => marked("double", Value::Number(score.0)),
-        Answer::Double(score) => text(score_text(score.0).as_bytes()),
-        Answer::Set(all) if is_resp3 => {
-            let set = lua.create_table()?;
-            all.into_iter().try_for_each(|member| set.raw_set(each(member)?, true))?;
-            marked("set", Value::Table(set))
+    match reply {
+        Value::Text(text) => stack.push_text(text),
+        Value::Integer(number) => stack.push_number(*number as f64),
+        Value::Nil | Value::NilArray if is_resp3 => stack.push_nil(),
+        Value::Nil | Value::NilArray => stack.push_boolean(false),
+        Value::Boolean(is) => stack.push_boolean(*is),
+        Value::Remaining { .. } => fail("the host returns TTLs as numbers"),
+        Value::Word(word) => push_marked(stack, b"ok", |stack| stack.push_text(word)),
+        Value::Error(text) => push_marked(stack, b"err", |stack| stack.push_text(text)),
+        Value::Fault(fault) => {
+            push_marked(stack, b"err", |stack| stack.push_text(fault.to_string().as_bytes()))
         }
-        Answer::Map(all) | Answer::Keyed(all) if is_resp3 => {
-            let map = lua.create_table()?;
-            all.as_chunks::<2>()
-                .0
-                .iter()
-                .try_for_each(|pair| map.raw_set(each(pair[0].clone())?, each(pair[1].clone())?))?;
-            marked("map", Value::Table(map))
-        }
-        Answer::Pairs(all) if is_resp3 => in_pairs(all),
-        Answer::Keyed(all) => in_pairs(all),
-        Answer::Array(all) | Answer::Set(all) | Answer::Map(all) | Answer::Pairs(all) => {
-            list(lua, all.into_iter().map(each)).map(Value::Table)
-        }
+        Value::Double(score) if is_resp3 => push_marked(stack, b"double", |stack| stack.push_number(score.0)),
+        Value::Double(score) => stack.push_text(score_text(score.0).as_bytes()),
+        Value::Set(all) if is_resp3 => push_marked(stack, b"set", |stack| {
+            push_map(stack, all.iter().map(|it| [it, &Value::Boolean(true)]))
+        }),
+        Value::Map(all) | Value::Keyed(all) if is_resp3 => push_marked(stack, b"map", |stack| {
+            push_map(stack, all.as_chunks().0.iter().map(<[_; 2]>::each_ref))
+        }),
+        Value::Pairs(all) if is_resp3 => stack.push_list(all.chunks(2), push_list),
+        Value::Keyed(all) => stack.push_list(all.chunks(2), push_list),
+        Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) => push_list(stack, all),
     }
 }
 
-pub(crate) fn from_lua(lua: &Lua, value: Value, is_resp3: bool) -> Result<Answer> {
-    // The only new Lua values are the names of a few fields.
-    build_values(lua, 0, || ReturnConverter { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX))
+/// Converts a script's return value.
+pub(crate) fn reply_of(stack: &mut Stack<'_>, slot: Slot, is_resp3: bool) -> Result<Value> {
+    ReturnConverter { is_resp3, bytes: 0 }.value(stack, slot, SCRIPT_DEPTH_MAX)
 }
 
-/// Converts a script's return value, and limits the size of the reply.
-struct ReturnConverter<'a> {
-    lua: &'a Lua,
+/// Limits the size of the reply.
+struct ReturnConverter {
     is_resp3: bool,
     bytes: usize,
 }
 
-impl ReturnConverter<'_> {
+impl ReturnConverter {
     fn reserve(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         // The tablet then applies the limit of the cluster's `value_max_bytes`.
@@ -135,59 +81,77 @@ impl ReturnConverter<'_> {
         }
     }
 
-    fn answer(&mut self, value: Value, depth: u8) -> Result<Answer> {
-        self.reserve(size_of::<Answer>())?;
-        Ok(match value {
-            Value::Boolean(is) if self.is_resp3 => Answer::Boolean(is),
-            Value::Boolean(true) => Answer::Integer(1),
-            Value::String(text) => Answer::Text(self.text(&text)?),
-            Value::Table(_) if depth == 0 => Answer::Error("ERR reached lua stack limit".into()),
-            Value::Table(table) => self.table(&table, depth - 1)?,
-            other => number_of(&other).map_or(Answer::Nil, |number| Answer::Integer(number as i64)),
+    fn value(&mut self, stack: &mut Stack<'_>, slot: Slot, depth: u8) -> Result<Value> {
+        self.reserve(size_of::<Value>())?;
+        Ok(match stack.get(slot) {
+            Item::Boolean(is) if self.is_resp3 => Value::Boolean(is),
+            Item::Boolean(true) => Value::Integer(1),
+            Item::Number(number) => Value::Integer(number as i64),
+            Item::Text(text) => Value::Text(self.text(text)?),
+            Item::Table if depth == 0 => Value::Error("ERR reached lua stack limit".into()),
+            Item::Table => {
+                let top = stack.top();
+                let value = self.table(stack, slot, depth - 1)?;
+                stack.pop(stack.top() - top);
+                value
+            }
+            _ => Value::Nil,
         })
     }
 
-    fn text(&mut self, text: &LuaString) -> Result<Bytes> {
-        self.reserve(text.as_bytes().len())?;
-        Ok(bytes_of(text))
+    fn text(&mut self, text: &[u8]) -> Result<Bytes> {
+        self.reserve(text.len())?;
+        Ok(Bytes::copy_from_slice(text))
     }
 
-    fn line(&mut self, text: &LuaString) -> Result<Bytes> {
-        let in_one_line = |byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
-        Ok(self.text(text)?.into_iter().map(in_one_line).collect())
+    fn line(&mut self, text: &[u8]) -> Result<Bytes> {
+        self.reserve(text.len())?;
+        Ok(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }).collect())
     }
 
-    fn table(&mut self, table: &Table, depth: u8) -> Result<Answer> {
-        check_time(self.lua)?;
-        if let Value::String(parts) = table.raw_get("err")? {
-            return Ok(Answer::Error(self.text(&parts)?));
+    fn table(&mut self, stack: &mut Stack<'_>, table: Slot, depth: u8) -> Result<Value> {
+        stack.watch().check()?;
+        if let Item::Text(text) = field(stack, table, b"err")? {
+            return Ok(Value::Error(self.text(text)?));
         }
-        if let Value::String(parts) = table.raw_get("ok")? {
-            return Ok(Answer::Word(self.line(&parts)?));
+        if let Item::Text(text) = field(stack, table, b"ok")? {
+            return Ok(Value::Word(self.line(text)?));
         }
-        if let Some(number) = number_of(&table.raw_get("double")?) {
-            return Ok(Answer::Double(Score(number)));
+        if let Item::Number(number) = field(stack, table, b"double")? {
+            return Ok(Value::Double(Score(number)));
         }
-        if let Value::String(digits) = table.raw_get("big_number")? {
-            return Ok(Answer::Text(self.line(&digits)?));
+        if let Item::Text(digits) = field(stack, table, b"big_number")? {
+            return Ok(Value::Text(self.line(digits)?));
         }
-        if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
-            && let (Value::String(_), Value::String(text)) =
-                (verbatim.raw_get("format")?, verbatim.raw_get("string")?)
+        if let Some(verbatim) = inner_table(stack, table, b"verbatim_string")?
+            && let Item::Text(_) = field(stack, verbatim, b"format")?
+            && let Item::Text(text) = field(stack, verbatim, b"string")?
         {
-            return Ok(Answer::Text(self.text(&text)?));
+            return Ok(Value::Text(self.text(text)?));
         }
         let mut all = Vec::new();
-        let mut add = |value| self.answer(value, depth).map(|answer| all.push(answer));
-        if let Value::Table(map) = table.raw_get("map")? {
-            map.for_each(|name, value| add(name).and_then(|()| add(value)))?;
-            return Ok(Answer::Map(all));
+        let mut add =
+            |stack: &mut Stack<'_>, slot| self.value(stack, slot, depth).map(|value| all.push(value));
+        if let Some(map) = inner_table(stack, table, b"map")? {
+            stack.for_each(map, |stack, name, value| add(stack, name).and_then(|()| add(stack, value)))?;
+            return Ok(Value::Map(all));
         }
-        if let Value::Table(set) = table.raw_get("set")? {
-            set.for_each(|member, _: Value| add(member))?;
-            return Ok(Answer::Set(all));
+        if let Some(set) = inner_table(stack, table, b"set")? {
+            stack.for_each(set, |stack, member, _| add(stack, member))?;
+            return Ok(Value::Set(all));
         }
-        table.sequence_values().try_for_each(|value| add(value?))?;
-        Ok(Answer::Array(all))
+        stack.for_each_element(table, add)?;
+        Ok(Value::Array(all))
     }
+}
+
+/// Pushes a field, and returns it.
+fn field<'a>(stack: &'a mut Stack<'_>, table: Slot, name: &[u8]) -> Result<Item<'a>> {
+    let slot = stack.push_field(table, name)?;
+    Ok(stack.get(slot))
+}
+
+/// Pushes a field, and returns its slot if it is a table.
+fn inner_table(stack: &mut Stack<'_>, table: Slot, name: &[u8]) -> Result<Option<Slot>> {
+    Ok((field(stack, table, name)? == Item::Table).then(|| stack.top()))
 }

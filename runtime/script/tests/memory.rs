@@ -40,7 +40,7 @@ fn caught_errors_keep_no_memory_outside_of_lua() {
         return 1"
     );
     let script = Script { source: source.into(), ..Script::default() };
-    let (interpreter, before) = (Interpreter::new().unwrap(), peak_kib());
+    let (mut interpreter, before) = (Interpreter::new().unwrap(), peak_kib());
     assert_eq!(interpreter.run(&script, Duration::from_secs(120), &mut NoCommands), Ok(Value::Integer(1)));
     let grown = peak_kib() - before;
     assert!(grown < 32 * 1024, "the process grew by {grown} KiB");

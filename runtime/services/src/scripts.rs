@@ -170,7 +170,7 @@ impl Leader for BatchEvaluation {
             return Err(too_slow(self.timeout));
         }
         let kept = self.interpreters.lock().extract_if(.., |(owner, _)| owner == namespace).next();
-        let interpreter = kept.map_or_else(Interpreter::new, |(_, interpreter)| Ok(interpreter))?;
+        let mut interpreter = kept.map_or_else(Interpreter::new, |(_, interpreter)| Ok(interpreter))?;
         let returned = interpreter.run(script, self.timeout, host).inspect_err(|ScriptAbort(reason)| {
             // A coordinator gives no reason if it will run the script again.
             if !reason.is_empty() {

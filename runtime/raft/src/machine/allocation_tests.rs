@@ -1,6 +1,7 @@
 //! Counts the allocations of frequent requests in a replica with a real store, from the encoded log entry or
 //! the read to the reply. Lua's allocations count too. Lower a limit when a change saves allocations.
 
+use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,11 +25,11 @@ pub(super) const REQUESTS: usize = 100;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-struct LuaLeader(Interpreter);
+struct LuaLeader(RefCell<Interpreter>);
 
 impl Leader for LuaLeader {
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
-        self.0.run(script, Duration::from_secs(600), host)
+        self.0.borrow_mut().run(script, Duration::from_secs(600), host)
     }
 
     fn receivers(&self, _: &Namespace, _: &channels::Message) -> u64 {
@@ -119,7 +120,7 @@ fn plain_gets_allocate_nothing_for_each_key() {
 
 #[test]
 fn a_batch_of_script_calls_stays_within_its_allocations() {
-    let leader = LuaLeader(Interpreter::new().unwrap());
+    let leader = LuaLeader(Interpreter::new().unwrap().into());
     let batch = batch_of(|Key { namespace, bytes: key }| {
         let source = "return redis.call('append', KEYS[1], ARGV[1]) > 1".into();
         let script =
