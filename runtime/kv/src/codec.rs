@@ -25,7 +25,7 @@ pub use crate::writer::PutFields;
 use crate::writer::{put_bytes, put_namespace, put_option_u64, put_packed};
 use crate::{
     Adjustment, Command, Delta, Effects, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply,
-    StoreMode, Value, Write, stored_forms, tag,
+    StoreMode, Texts, Value, Write, stored_forms, tag,
 };
 
 /// Appends a command to `out`.
@@ -70,6 +70,10 @@ pub fn encode_reply(reply: &Reply, out: &mut BytesMut) {
         Reply::Value(value) => {
             out.put_u8(tag::VALUE);
             value.encode(out);
+        }
+        Reply::Texts(texts) => {
+            out.put_u8(tag::VALUE);
+            texts.encode(out);
         }
         Reply::Keys { keys, next } => put_keys(keys, next.as_ref(), out),
         Reply::Moved(moved) => put_keys(&[moved.to_string().into()], Some(&stored_forms::MOVED_CURSOR), out),
@@ -495,6 +499,12 @@ impl Reader<'_> {
             tag::OUT_OF_RANGE => Reply::OutOfRange,
             tag::TOO_LARGE => Reply::TooLarge,
             tag::WRONG_TYPE => Reply::WrongType,
+            tag::VALUE
+                if self.keeps_texts
+                    && let Some(texts) = Texts::read(self) =>
+            {
+                Reply::Texts(texts)
+            }
             tag::VALUE => Reply::Value(Value::decode(self)?),
             tag::DONE => Reply::Done,
             tag::KEYS => self.keys()?,

@@ -70,6 +70,7 @@ mod refusal;
 pub mod standby;
 mod stored_forms;
 mod tag;
+mod texts;
 pub mod value;
 mod writer;
 
@@ -83,6 +84,7 @@ pub use operation::{Effects, Operation, Operations};
 pub use recache::{Recache, Winner};
 pub use refusal::{Refusal, WATCH_LOST};
 use serde::{Deserialize, Serialize};
+pub use texts::Texts;
 pub use value::{Fault, SCRIPT_DEPTH_MAX, Score, Value, in_integer_order};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -715,6 +717,8 @@ pub enum Reply {
     WrongType,
     /// The result of [`Operations`].
     Value(Value),
+    /// Stands for a [`Reply::Value`], if the reader has asked for that with [`codec::Reader::keeping_texts`].
+    Texts(Texts),
     /// The namespace is a hidden twin, and the sender must use the other.
     Moved(Box<layout::Moved>),
     /// Neither twin serves at the moment, so the sender must try again.
@@ -727,6 +731,7 @@ impl Reply {
         match self {
             Reply::Record(record) => record.value.len(),
             Reply::Value(value) => value.size_bytes(),
+            Reply::Texts(texts) => texts.size_bytes(),
             _ => 0,
         }
     }

@@ -22,13 +22,20 @@ pub struct Reader<'a> {
     bytes: &'a Bytes,
     at: usize,
     subject: &'static str,
+    pub(super) keeps_texts: bool,
 }
 
 impl<'a> Reader<'a> {
     /// Creates a reader. `subject` names the structure in error messages.
     #[inline]
     pub fn new(bytes: &'a Bytes, subject: &'static str) -> Reader<'a> {
-        Reader { bytes, at: 0, subject }
+        Reader { bytes, at: 0, subject, keeps_texts: false }
+    }
+
+    /// Chooses whether a reply with many strings is read as [`crate::Reply::Texts`].
+    #[inline]
+    pub fn keeping_texts(self, keeps_texts: bool) -> Reader<'a> {
+        Reader { keeps_texts, ..self }
     }
 
     /// Returns an error at the current position.

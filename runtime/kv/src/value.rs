@@ -174,7 +174,7 @@ pub const FAULTS: [Fault; 18] = [
     Fault::NoFrequency,
 ];
 
-mod tag {
+pub(crate) mod tag {
     pub(crate) const NIL: u8 = 0;
     pub(crate) const NIL_ARRAY: u8 = 1;
     pub(crate) const WORD: u8 = 2;

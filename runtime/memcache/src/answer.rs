@@ -68,6 +68,7 @@ pub fn write_reply(out: &mut BytesMut, reply: &Reply) {
         | Reply::Count { .. }
         | Reply::OutOfRange
         | Reply::Value(_)
+        | Reply::Texts(_)
         | Reply::Moved(_)
         | Reply::Switching => b"SERVER_ERROR this command has no such answer\r\n",
     };

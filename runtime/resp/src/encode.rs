@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use dkc_kv::codec::PutFields;
 use dkc_kv::decimal::score_text;
-use dkc_kv::{Fault, Value};
+use dkc_kv::{Fault, Texts, Value};
 
 use crate::refusal::with_visible_code;
 
@@ -28,6 +28,9 @@ const ELEMENT_TOO_LONG: &str = "TOOLARGE element is too long: a group or consume
 
 /// The maximum length of an error message. Longer messages are truncated.
 const ERROR_MAX_BYTES: usize = 4096;
+/// The size of the header and the line end of any bulk string, and of one with fewer than 1,000 bytes.
+const BULK_FRAMING_MAX_BYTES: usize = 24;
+const SHORT_BULK_FRAMING_BYTES: usize = 8;
 
 /// Appends a reply to `out`. `now_ms` is the current Unix time, from which a remaining time to live is
 /// computed.
@@ -92,6 +95,16 @@ pub fn write_observed(
     }
 }
 
+/// Appends the same bytes as [`write_value`] does for the decoded list.
+pub fn write_texts(out: &mut BytesMut, texts: &Texts, version: Version) {
+    out.reserve(texts.text_bytes() + texts.count() * SHORT_BULK_FRAMING_BYTES + BULK_FRAMING_MAX_BYTES);
+    match version {
+        Version::Three if texts.is_map() => write_number(out, b'%', texts.count() as i64 / 2),
+        _ => write_array_head(out, texts.count()),
+    }
+    texts.iter().for_each(|text| write_bulk(out, text));
+}
+
 fn write_observed_error(out: &mut BytesMut, on_error: &dyn Fn(&str), text: &str) {
     on_error(text);
     write_error(out, text);
@@ -147,7 +160,7 @@ pub fn write_array_head(out: &mut BytesMut, count: usize) {
 
 #[inline]
 fn write_bulk(out: &mut BytesMut, text: &[u8]) {
-    out.reserve(text.len() + 24);
+    out.reserve(text.len() + BULK_FRAMING_MAX_BYTES);
     write_bulk_head(out, text.len());
     out.put_slice(text);
     out.put_slice(b"\r\n");
@@ -195,7 +208,29 @@ fn write_all(
 
 #[cfg(test)]
 mod tests {
+    use dkc_kv::Reply;
+    use dkc_kv::codec::{Reader, encode_reply};
+
     use super::*;
+
+    #[test]
+    fn texts_are_written_like_their_decoded_list() {
+        let all = Vec::from_iter((0..12).map(|count| Value::Text("\r\n-".repeat(count * 40).into())));
+        for (value, version) in [Value::Array(all.clone()), Value::Map(all)]
+            .iter()
+            .flat_map(|value| [(value, Version::Two), (value, Version::Three)])
+        {
+            let [mut sent, mut want, mut written] = Default::default();
+            encode_reply(&Reply::Value(value.clone()), &mut sent);
+            let Ok(Reply::Texts(texts)) = Reader::new(&sent.freeze(), "reply").keeping_texts(true).reply()
+            else {
+                panic!("{value:?} was decoded");
+            };
+            write_value(&mut want, value, version, 0);
+            write_texts(&mut written, &texts, version);
+            assert_eq!(written, want);
+        }
+    }
 
     #[test]
     fn numbers_of_every_length_are_written_in_decimal() {

@@ -112,6 +112,6 @@ pub use command::{
 pub use cursor::Cursor;
 pub use encode::{
     Version, command, remaining, write_array_head, write_bulk_head, write_error, write_observed, write_push,
-    write_value,
+    write_texts, write_value,
 };
 pub use parse::{ARGUMENTS_MAX, COMMAND_MAX_BYTES, Parser, RespParseOutcome};

@@ -147,10 +147,19 @@ pub struct Call {
     /// Whether the server should push an invalidation when the key of this read changes, so that
     /// [`RouterOptions::cache`] can keep the record.
     pub is_tracked: bool,
+    /// Whether the caller accepts [`Reply::Texts`].
+    pub keeps_texts: bool,
 }
 impl From<Command> for Call {
     fn from(command: Command) -> Call {
-        Call { command, tablet: None, reply_is_bounded: false, staleness_max_ms: None, is_tracked: false }
+        Call {
+            command,
+            tablet: None,
+            reply_is_bounded: false,
+            staleness_max_ms: None,
+            is_tracked: false,
+            keeps_texts: false,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use dkc_cluster::wire::{Answer, READS_MAX, decode_answers};
+use dkc_cluster::wire::{Answer, READS_MAX, decode_answers_keeping};
 use dkc_kv::Key;
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
@@ -31,6 +31,7 @@ impl Router {
         admit: Arc<dyn AdmitValue>,
     ) -> Option<impl Future<Output = Vec<Outcome>> + use<I>> {
         let (shared, count) = (self.current(), reads.len());
+        let keeps_texts = reads.clone().all(|call| call.keeps_texts);
         let (view, first) = (shared.view()?, reads.clone().next()?.command.key()?);
         let route = view.of_key(first);
         let (node, client) = leader_of(&view, &route)?;
@@ -38,7 +39,7 @@ impl Router {
             may_share_frame(&view, first, reads.clone()).then(|| OrderedReads::new(reads, admit))?;
         unsent.submit(&shared, &view, &route, (node, &client.lane_at(Instant::now())), None);
         let shared = self.shared.clone();
-        Some(async move { outcomes_of(&shared, answers.await.ok(), count) })
+        Some(async move { outcomes_of(&shared, answers.await.ok(), count, keeps_texts) })
     }
 
     /// Executes a write, and tries the bounded reads after it. Returns their outcomes if the write has
@@ -50,6 +51,7 @@ impl Router {
         admit: Arc<dyn AdmitValue>,
     ) -> (Outcome, Vec<Outcome>) {
         let (shared, count) = (self.current(), reads.len());
+        let keeps_texts = reads.clone().all(|call| call.keeps_texts);
         let key = write.command.key().filter(|_| count > 0 && !spans_slots(&write.command));
         if !key
             .is_some_and(|key| shared.view().is_some_and(|view| may_share_frame(&view, key, reads.clone())))
@@ -65,14 +67,15 @@ impl Router {
         if outcome.is_err() || is_write_repeated.load(Ordering::Relaxed) {
             return (outcome, Vec::new());
         }
-        (outcome, outcomes_of(&self.shared, answers.await.ok(), count))
+        (outcome, outcomes_of(&self.shared, answers.await.ok(), count, keeps_texts))
     }
 }
 
 /// Returns the outcomes of the first reads, up to one that needs a retry, and counts them as operations.
-fn outcomes_of(shared: &Shared, body: Option<Bytes>, count: usize) -> Vec<Outcome> {
+fn outcomes_of(shared: &Shared, body: Option<Bytes>, count: usize, keeps_texts: bool) -> Vec<Outcome> {
     // A single answer for several reads is a redirect or a refusal.
-    let answers = body.and_then(|body| decode_answers(body).ok()).filter(|all| all.len() == count);
+    let answers =
+        body.and_then(|body| decode_answers_keeping(body, keeps_texts).ok()).filter(|all| all.len() == count);
     let outcomes = Vec::from_iter(answers.unwrap_or_default().into_iter().map_while(|answer| match answer {
         Answer::Reply(reply) => Some(Ok(reply)),
         Answer::TooLarge { bytes } => Some(Err(RouteError::NoRoom { bytes })),

@@ -110,6 +110,11 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether [`Self::answer`] accepts `Reply::Texts` for the request.
+    fn keeps_texts(_answer: &Self::Answer) -> bool {
+        false
+    }
+
     /// Returns whether the request is a *barrier*, which takes effect after all earlier commands and before
     /// all later ones, regardless of their keys.
     fn is_barrier(_answer: &Self::Answer) -> bool {

@@ -273,7 +273,7 @@ pub(super) fn serialize<S: Serializer>(reply: &Reply, serializer: S) -> Result<S
         Reply::Count { records, bytes } => ReplyJson::Count { records: *records, bytes: *bytes },
         Reply::WrongType => ReplyJson::WrongType,
         Reply::Value(value) => ReplyJson::Answer(AnswerJson::from(value)),
-        Reply::OutOfRange | Reply::Done | Reply::Moved(_) | Reply::Switching => {
+        Reply::OutOfRange | Reply::Done | Reply::Moved(_) | Reply::Switching | Reply::Texts(_) => {
             return Err(unsupported(reply));
         }
     };

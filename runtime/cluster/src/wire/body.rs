@@ -351,7 +351,13 @@ pub fn encode_answers<'a>(answers: impl Iterator<Item = &'a Answer>, out: &mut B
 
 /// Decodes the answers to `Reads` or to a `Run`. Their values are slices of `body`.
 pub fn decode_answers(body: Bytes) -> Result<Vec<Answer>, BadBody> {
-    let (mut answers, mut reader) = (Vec::with_capacity(UNORDERED_READS_MAX), Reader::new(&body, "answers"));
+    decode_answers_keeping(body, false)
+}
+
+/// Like [`decode_answers`]. See [`Reader::keeping_texts`].
+pub fn decode_answers_keeping(body: Bytes, keeps_texts: bool) -> Result<Vec<Answer>, BadBody> {
+    let mut reader = Reader::new(&body, "answers").keeping_texts(keeps_texts);
+    let mut answers = Vec::with_capacity(UNORDERED_READS_MAX);
     while reader.remaining() > 0 {
         let bytes = reader.u32()? as usize;
         let start = body.len() - reader.remaining();
@@ -444,11 +450,21 @@ impl Answer {
     }
 
     /// Decodes an answer. Its values are slices of `body`.
-    pub fn decode(mut body: Bytes) -> Result<Answer, BadBody> {
+    pub fn decode(body: Bytes) -> Result<Answer, BadBody> {
+        Answer::decode_keeping(body, false)
+    }
+
+    /// Like [`Answer::decode`]. See [`Reader::keeping_texts`].
+    pub fn decode_keeping(mut body: Bytes, keeps_texts: bool) -> Result<Answer, BadBody> {
         let what = "answer";
         require_bytes(&body, 1, what)?;
         let answer = match body.get_u8() {
-            tag::REPLY => return Ok(Answer::Reply(codec::decode_reply(&body)?)),
+            tag::REPLY => {
+                let mut reader = Reader::new(&body, "reply").keeping_texts(keeps_texts);
+                let reply = reader.reply()?;
+                reader.end()?;
+                return Ok(Answer::Reply(reply));
+            }
             tag::REFUSED if body == NO_SESSION => return Ok(Answer::NoSession),
             tag::REFUSED => return Ok(Answer::Refused(text(&body)?)),
             tag::NOT_LEADER => {

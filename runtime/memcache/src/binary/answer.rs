@@ -118,6 +118,7 @@ pub fn write_packet(out: &mut BytesMut, head: Head, key: &[u8], reply: &Reply) -
         | Reply::Switching
         | Reply::Count { .. }
         | Reply::OutOfRange
+        | Reply::Texts(_)
         | Reply::Value(_) => Status::Internal,
     };
     write_status(out, head, status);

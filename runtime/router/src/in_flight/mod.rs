@@ -92,6 +92,7 @@ pub(super) struct InFlightCommand {
     /// The caller wants to cache the reply. `request.is_tracked` says whether the last attempt really asked
     /// the server for invalidations.
     is_cached: bool,
+    keeps_texts: bool,
     /// When the current attempt was sent, if it is a follower read.
     follower_read_at: Option<Instant>,
     started: Instant,
@@ -208,6 +209,7 @@ impl InFlightCommand {
             skips_relay: false,
             staleness_max_ms,
             is_cached: call.is_tracked,
+            keeps_texts: call.keeps_texts,
             follower_read_at: None,
             started,
             deadline,
@@ -467,7 +469,7 @@ impl InFlightCommand {
         }
         let node = self.node;
         let answer = match answer {
-            Ok(frame) => Answer::decode(frame.body),
+            Ok(frame) => Answer::decode_keeping(frame.body, self.keeps_texts),
             Err(error) => {
                 self.is_ambiguous |= !error.is_never_sent();
                 self.timeouts += u32::from(matches!(error, NetError::NoAnswer { .. }));

@@ -227,7 +227,11 @@ impl<P: Protocol> PipelineBatch<P> {
         let reply_is_bounded = touched.fetch.is_some();
         self.touched.push(touched);
         self.roles.push(role);
-        self.calls.push(Call { reply_is_bounded, ..Call::from(command) });
+        self.calls.push(Call {
+            reply_is_bounded,
+            keeps_texts: P::keeps_texts(answer),
+            ..Call::from(command)
+        });
     }
 
     /// Returns whether the request can join the batch, and if so creates the lanes that it needs. A batch

@@ -5,7 +5,7 @@ use dkc_kv::operation::{ReplyAggregation, gathered};
 use dkc_kv::{Fault, Record, Refusal, Reply, Value, WATCH_LOST};
 use dkc_platform::clock::of_servers;
 use dkc_resp::refusal::Reason;
-use dkc_resp::{write_array_head, write_bulk_head, write_error, write_observed};
+use dkc_resp::{write_array_head, write_bulk_head, write_error, write_observed, write_texts};
 use dkc_router::RouteError;
 use serde::de::DeserializeOwned;
 
@@ -164,6 +164,7 @@ impl Resp {
                 output.put_value(value);
                 output.put(b"\r\n");
             }
+            Ok(Reply::Texts(texts)) => write_texts(output.buffer(), &texts, self.version),
             outcome => match value_of(outcome) {
                 Ok(value) => self.write(&value, output),
                 Err(error) => self.fail(&error, output),

@@ -359,6 +359,10 @@ impl Protocol for Resp {
         Some(Box::pin(self.register_tracked(keys)))
     }
 
+    fn keeps_texts(answer: &Answer) -> bool {
+        matches!(answer, Answer::One { is_read: true, is_mget: false, .. })
+    }
+
     fn is_barrier(answer: &Answer) -> bool {
         matches!(answer, Answer::Barrier { .. })
     }
