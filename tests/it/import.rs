@@ -15,6 +15,7 @@ const BEFORE_REWRITE: &str = "set kept 1; set changed old; set deleted x; rpush 
     sadd set a b; zadd sorted 1 a; xadd stream 1-1 f v; xgroup create stream g 0; -n 2 set moved far";
 const AFTER_REWRITE: &str = "set changed new; del deleted; lpop list; rpush list d; hincrby hash f 2; \
     srem set a; zincrby sorted 1.5 a; xadd stream 2-1 f w; xreadgroup group g c count 1 streams stream >; \
+    xadd stream maxlen ~ 10 limit 200 3-1 f x; xtrim stream maxlen ~ 9 limit 200; \
     -n 2 move moved 0; set expiring v exat 9000000000; incrbyfloat number 1.5; rename kept renamed; \
     eval \"redis.call('incr','a') redis.call('incr','b')\" 0";
 const READS: &str = "dbsize; mget kept renamed changed deleted moved number a b; lrange list 0 -1; \

@@ -122,7 +122,7 @@ pub(crate) fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
             parse_as_operation("HDEL", &[&arguments[..1], fields]).map(|step| vec![step])
         }
         ("XADD" | "XTRIM", [_, rest @ ..]) => {
-            parse_as_operation(&name, &[&arguments[..1], &without_new_stream_options(rest)])
+            parse_as_operation(&name, &[&arguments[..1], &without_idle_stream_options(rest)])
                 .map(|step| vec![step])
         }
         ("RESTORE" | "RESTORE-ASKING", [key, time, payload, options @ ..]) => {
@@ -235,16 +235,16 @@ fn set_fields(key: &Bytes, mut rest: &[Bytes]) -> Option<Vec<Step>> {
     Some(steps)
 }
 
-/// Removes the options of Redis 8 that do not change which entries a stream has.
-fn without_new_stream_options(mut rest: &[Bytes]) -> Vec<Bytes> {
+/// Removes the options that do not change which entries a stream has.
+fn without_idle_stream_options(mut rest: &[Bytes]) -> Vec<Bytes> {
     let mut kept = Vec::new();
     while let Some(option) = rest.first() {
         let has_operator = rest.get(1).is_some_and(|next| is_any(next, &["=", "~"]));
         let (args, is_kept) = match &option.to_ascii_lowercase()[..] {
             b"maxlen" | b"minid" => (2 + usize::from(has_operator), true),
-            b"limit" => (2, true),
-            b"nomkstream" => (1, true),
-            b"keepref" => (1, false),
+            // Redis logs `~` as the exact trim that it has made. Its replay ignores the limit.
+            b"limit" => (2, false),
+            b"nomkstream" | b"keepref" | b"delref" | b"acked" => (1, true),
             b"idmpauto" => (2, false),
             b"idmp" => (3, false),
             _ => break,
