@@ -83,6 +83,7 @@ fn redis_files_and_hand_written_json_are_imported_and_exported() {
     an_export_for_redis_keeps_pending_entries_that_were_trimmed(&target);
     append_only_files_give_the_data_that_redis_has(&target);
     a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow(&target);
+    a_replay_follows_the_options_of_redis_8(&target);
     function_libraries_are_loaded_or_reported(&target);
     compressed_and_old_rdb_files_are_read(&target);
     hand_written_json_is_read_or_the_line_and_field_are_reported(&target);
@@ -275,4 +276,18 @@ fn an_export_for_redis_keeps_pending_entries_that_were_trimmed(target: &Target) 
     assert!(redis.cli(&["--pipe"], &fs::read(path).unwrap()).contains("errors: 0"));
     assert_eq!(run_commands(&redis, "xpending s g"), "4\n1-1\n4-1\nc\n4");
     assert_eq!(run_commands(&redis, "xrange s - +"), ask(&target.port, "xrange s - +"));
+}
+
+fn a_replay_follows_the_options_of_redis_8(target: &Target) {
+    let log = "xadd s 1-1 f v; xadd s 2-1 f v; xadd s 3-1 f v; xgroup create s g 3-1; \
+        xclaim s g c 0 1-1 3-1 force justid; xadd s acked maxlen = 0 4-1 f v; xtrim s minid = 2 delref; \
+        set a o; set b a; bitop diff bits a b; set b c ifne x";
+    let encode = |line: &str| {
+        let words = Vec::from_iter(line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())));
+        format!("*{}\r\n{}", words.len(), words.concat())
+    };
+    target.import(&target.file("newer.aof", String::from_iter(log.split("; ").map(encode))), 0);
+    let reads = ["xrange s - +", "xpending s g", "mget a b", "bitcount bits"];
+    let want = ["3-1\nf\nv\n4-1\nf\nv", "1\n3-1\n3-1\nc\n1", "o\nc", "3"];
+    assert_eq!(reads.map(|line| ask(&target.port, line)), want);
 }

@@ -61,6 +61,7 @@ pub const EXAMPLES: &[&str] = &[
     "psetex key1 10 v", "set key1 v nx ex 10", "set key1 v get", "setex key1 10 v", "setnx key1 v",
     "setrange key1 2 v", "strlen key1", "substr key1 0 -1", "set key1 v ifeq w get",
     "msetex 2 key1 v key2 w nx ex 10", "delifeq key1 value", "delex key1", "delex key1 ifne other",
+    "set key1 value ifne other", "bitop diff key1 key2 key3",
     "digest key1",
 
     "bitcount key1 0 -1 bit", "bitfield key1 get u8 0", "bitfield key1 overflow sat incrby i8 #1 2",
@@ -106,6 +107,7 @@ pub const EXAMPLES: &[&str] = &[
     "geosearch key1 frommember a bybox 1 2 km", "geosearchstore key1 key2 fromlonlat 13 38 byradius 5 km",
 
     "xackdel key1 g acked ids 2 1-1 2-1", "xdelex key1 delref ids 1 1-1",
+    "xadd key1 acked maxlen 5 * f v", "xtrim key1 minid 2 delref",
     "xack key1 g 1-1", "xadd key1 maxlen ~ 5 limit 9 * f v", "xautoclaim key1 g c 10 0 count 2",
     "xclaim key1 g c 10 1-1 idle 5 retrycount 2", "xdel key1 1-1", "xlen key1", "xpending key1 g",
     "xpending key1 g idle 5 - + 9 c", "xrange key1 - + count 2",

@@ -91,3 +91,22 @@ fn delex_works_alone_in_a_script_and_across_slots() {
     application.check("EXEC\r\nEXISTS s\r\n", "*2\r\n:1\r\n:1\r\n:0\r\n");
     assert_eq!(formats_of(&lab.servers[0]).state, CAPABILITY.state_format());
 }
+
+/// The entries 1-1 and 3-1 stay pending, so `ACKED` must leave holes.
+#[test]
+fn the_options_of_redis_8_work_alone_in_a_script_and_across_slots() {
+    let lab = Lab::bootstrapped(2, 4, |_| {});
+    lab.wait_for_leaders();
+    let (_slave, mut application) = redis(&lab);
+    fill(&mut application);
+    application.check("XACK s g 2-1 4-1\r\nXTRIM s MAXLEN 3 ACKED\r\nXLEN s\r\n", ":2\r\n:1\r\n:3\r\n");
+    let script =
+        "redis.call('incr', KEYS[2]) return redis.call('xadd', 's', 'acked', 'maxlen', 0, '5-1', 'f', 'v')";
+    application.check(&format!("EVAL \"{script}\" 2 s n\r\nXLEN s\r\n"), "$3\r\n5-1\r\n:3\r\n");
+    application.check(
+        "MULTI\r\nSET a 7 IFNE 1\r\nXTRIM s MINID 4 DELREF\r\nBITOP DIFF b a n\r\nEXEC\r\n",
+        "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n:2\r\n:1\r\n",
+    );
+    application.check("GET b\r\nXLEN s\r\nXPENDING s g - + 9\r\n", "$1\r\n\x06\r\n:1\r\n*0\r\n");
+    assert_eq!(formats_of(&lab.servers[0]).state, CAPABILITY.state_format());
+}

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use dkc_base::ordering::Gather;
 use dkc_kv::model::ValuePart;
-use dkc_kv::operation::{Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct};
+use dkc_kv::operation::{Act, CompoundAct, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct};
 use dkc_kv::rdb::file::{SaveFile, SavedKey};
 use dkc_kv::{Expiry, Operation};
 
@@ -309,6 +309,7 @@ pub(crate) fn targets(operation: &Operation) -> Vec<Bytes> {
         | Act::Set(SetAct::CombineInto { .. })
         | Act::SortedSet(SortedSetAct::MergeInto { .. } | SortedSetAct::RangeInto { .. })
         | Act::HyperLogLog(HyperLogLogAct::Merge(_)) => vec![operation.key.clone()],
+        Act::Compound(act) if matches!(**act, CompoundAct::SelectBits { .. }) => vec![operation.key.clone()],
         Act::Key(KeyAct::Copy { .. }) | Act::Sort(_) | Act::Geo(GeoAct::Search(_)) => {
             operation.keys().skip(1).cloned().collect()
         }

@@ -136,18 +136,20 @@ pub(crate) fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
     }))
 }
 
-// The replay has no leader to evaluate a compound write. Before you list a new one here, add an arm to
-// `steps` that translates its command into simple actions.
+// The replay shifts the expiry times of simple actions only. Before you list a new compound write that has
+// such a time, add an arm to `steps` that translates its command into simple actions.
 const _: fn(&CompoundAct) = |act| {
     use CompoundAct::*;
     match act {
         // `steps` translates these.
         SetIfEqual { .. }
+        | SetIf { .. }
         | SetMany { .. }
         | TakeFields(_)
         | SetFields { .. }
         | SetFieldsIfKey { .. }
         | RestoreExpiringHash { .. } => {}
+        SelectBits { .. } | TrimReferenced { .. } => {}
         // Redis logs `HGETEX` as simpler commands, and logs no reads.
         GetFieldsAndExpire(..) => {}
         RankWithScore { .. }
@@ -268,12 +270,18 @@ mod tests {
     /// Redis never logs these examples. It logs `HGETEX` as `HPEXPIREAT`, `HPERSIST` or `HDEL`.
     const NEVER_LOGGED: [&str; 2] = ["hgetex ", "restore key1 0 damaged"];
 
-    /// The replay applies operations to a tablet without a leader, so it cannot run a compound action.
+    /// The replay cannot shift the expiry time of a compound action.
     #[test]
     fn every_write_of_the_command_table_can_be_replayed() {
+        let has_no_expiry = |act: &Act| {
+            matches!(
+                act.as_compound(),
+                Some(CompoundAct::SelectBits { .. } | CompoundAct::TrimReferenced { .. })
+            )
+        };
         let needs_arm = |step: &Step| {
             matches!(step, Step::Unsupported { .. })
-                || matches!(step, Step::Run(run) if run.act.is_composed())
+                || matches!(step, Step::Run(run) if run.act.is_composed() && !has_no_expiry(&run.act))
         };
         for example in EXAMPLES.iter().filter(|it| !NEVER_LOGGED.iter().any(|start| it.starts_with(start))) {
             let args = words_of(example);

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::stream::{GroupAct, StreamId};
+use super::stream::{GroupAct, NewEntry, References, StreamId, Trim};
 use super::transaction::TransactionStep;
 use super::usage::Usage;
 use super::{Condition, Content, SetAnswer};
@@ -134,6 +134,57 @@ pub enum CompoundAct {
         /// The bytes with which the names begin.
         prefix: Bytes,
     },
+    /// `SET` with `IFNE`, `IFDEQ` or `IFDNE`
+    SetIf {
+        /// The new value.
+        value: Bytes,
+        /// The condition. An absent key matches no value.
+        comparison: Comparison,
+        /// The new expiry. `None` keeps the current one.
+        expiry: Option<Expiry>,
+        /// The form of the reply.
+        answer: SetAnswer,
+    },
+    /// `BITOP` with `DIFF`, `DIFF1`, `ANDOR` or `ONE`. The operation's key is the destination.
+    SelectBits {
+        /// The operator.
+        selection: BitSelection,
+        /// The keys to read. An absent key counts as an empty string.
+        sources: Vec<Bytes>,
+    },
+    /// `XADD` and `XTRIM` with `DELREF` or `ACKED`
+    TrimReferenced {
+        /// The entry that `XADD` adds first.
+        entry: Option<NewEntry>,
+        /// The entries to remove.
+        trim: Trim,
+        /// The treatment of entries that groups still need.
+        references: References,
+    },
+}
+
+/// A condition on the value of a string.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The value, or its digest in hexadecimal.
+    pub expected: Bytes,
+    /// Whether `expected` is the XXH3 digest of the value.
+    pub is_digest: bool,
+    /// Whether the condition is met if the value matches, or if it differs.
+    pub must_match: bool,
+}
+
+/// Selects bits by the sources that have them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BitSelection {
+    /// `DIFF`
+    OnlyInFirst,
+    /// `DIFF1`
+    OnlyInOthers,
+    /// `ANDOR`
+    InFirstAndOthers,
+    /// `ONE`
+    InExactlyOne,
 }
 
 /// A command that scans a collection.
@@ -173,7 +224,10 @@ impl CompoundAct {
     pub(super) fn usage(&self) -> Usage<'_> {
         use CompoundAct::*;
         match self {
-            SetIfEqual { .. } => Usage::grow(Capability::Scripts),
+            SetIfEqual { .. } | SetIf { .. } => Usage::grow(Capability::Scripts),
+            SelectBits { sources, .. } => Usage::grow(Capability::Basic).with_keys(sources),
+            TrimReferenced { entry: Some(_), .. } => Usage::grow(Capability::Scripts),
+            TrimReferenced { entry: None, .. } => Usage::write(Capability::Scripts),
             SetMany { others, .. } => Usage::grow(Capability::Scripts).with_keys_and_values(others),
             SetFields { .. } | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } => {
                 Usage::grow(Capability::Settings)

@@ -32,7 +32,7 @@ pub mod transaction;
 pub(crate) mod usage;
 
 use bytes::{Bytes, BytesMut};
-pub use compound::{CollectionScan, CompoundAct, StreamStart};
+pub use compound::{BitSelection, CollectionScan, Comparison, CompoundAct, StreamStart};
 use dkc_base::ids::Namespace;
 pub use geo::GeoAct;
 pub use hash::{FieldAct, HashAct};

@@ -54,8 +54,9 @@ impl Write {
 }
 
 impl Act {
-    /// Returns whether a transaction across slots may contain this action. It must name all keys that it
-    /// uses. Parts are logged without an evaluation, so a compound action of a later release needs a feature.
+    /// Returns whether a part of a transaction across slots may contain this action. It must name all keys
+    /// that it uses, and every server must know it, because parts are logged as they are. A coordinator
+    /// evaluates a transaction that has any other action.
     #[rustfmt::skip]
     pub fn may_span_slots(&self) -> bool {
         use CompoundAct::*;
@@ -63,7 +64,8 @@ impl Act {
             Act::Script(_) | Act::Publish(_) | Act::Namespace(_) => false,
             Act::Sort(_) => !self.has_patterns(),
             Act::Compound(act) => match &**act {
-                Transaction(_) | TrackConsumers | IsConsumerUnseen { .. } | ScanPrefix { .. } => false,
+                Transaction(_) | TrackConsumers | IsConsumerUnseen { .. } | ScanPrefix { .. }
+                | SetIf { .. } | SelectBits { .. } | TrimReferenced { .. } => false,
                 SetIfEqual { .. } | SetMany { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | SetFieldsIfKey { .. } | RestoreExpiringHash { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => true,

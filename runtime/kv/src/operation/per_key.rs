@@ -50,6 +50,7 @@ impl Operation {
                 SetIfEqual { .. } | TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. }
                 | RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. }
                 | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers | ScanPrefix { .. }
+                | SetIf { .. } | SelectBits { .. } | TrimReferenced { .. }
                 | IsConsumerUnseen { .. } | Transaction(_) | CompoundAct::SetMany { .. } => None,
             },
             Act::String(

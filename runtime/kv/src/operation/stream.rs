@@ -92,6 +92,39 @@ pub struct Trim {
     pub limit: Option<u64>,
 }
 
+impl Trim {
+    /// Trimming with `~` removes a multiple of this, as Redis does with nodes of `stream-node-max-entries`.
+    const STEP: u64 = 100;
+
+    /// Returns the entries that may be removed from a stream of this length, but at most `count_max`.
+    pub fn candidates(self, length: u64, count_max: u64) -> IdRange {
+        let most = self.limit.unwrap_or(u64::MAX).min(count_max);
+        match self.keep {
+            TrimStrategy::Newest(count) => {
+                IdRange::first(self.rounded(length.saturating_sub(count).min(most), length))
+            }
+            TrimStrategy::From(id) => {
+                IdRange { end: id.previous().unwrap_or_default(), ..IdRange::first(most) }
+            }
+        }
+    }
+
+    /// Returns how many of `count` candidates are removed from a stream of this length.
+    pub fn rounded(self, count: u64, length: u64) -> u64 {
+        if self.limit.is_none() || count == length { count } else { count - count % Trim::STEP }
+    }
+}
+
+/// The entry of an `XADD`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewEntry {
+    pub id: NewId,
+    /// Names and values alternate.
+    pub fields: Vec<Bytes>,
+    /// `NOMKSTREAM`
+    pub only_if_present: bool,
+}
+
 /// The read position of a consumer group. An `id` of `None` means the end of the stream (`$`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {

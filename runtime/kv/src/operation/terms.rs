@@ -70,11 +70,14 @@ impl Act {
             Act::DeleteIfEqual(_) => return true,
             Act::Compound(act) => match **act {
                 SetIfEqual { expiry, .. }
+                | SetIf { expiry, .. }
                 | SetMany { expiry, .. }
                 | SetFields { expiry, .. }
                 | SetFieldsIfKey { expiry, .. } => expiry,
                 GetFieldsAndExpire(_, expiry) | RestoreExpiringHash { expiry, .. } => Some(expiry),
+                TrimReferenced { .. } => return true,
                 TakeFields(_)
+                | SelectBits { .. }
                 | RankWithScore { .. }
                 | ScanFields { .. }
                 | ScanPrefix { .. }

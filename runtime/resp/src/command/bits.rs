@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dkc_kv::number::parse_exact;
-use dkc_kv::operation::{BitField, BitFieldAct, BitOperator, Overflow, StringAct};
+use dkc_kv::operation::{BitField, BitFieldAct, BitOperator, BitSelection, CompoundAct, Overflow, StringAct};
 
 use super::args::Args;
 use super::row::*;
@@ -134,6 +134,19 @@ fn bit_position(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
 }
 
 fn bit_operation(args: &mut Args<'_>) -> Parse {
+    let selections = [
+        ("diff", (BitSelection::OnlyInFirst, "DIFF")),
+        ("diff1", (BitSelection::OnlyInOthers, "DIFF1")),
+        ("andor", (BitSelection::InFirstAndOthers, "ANDOR")),
+        ("one", (BitSelection::InExactlyOne, "ONE")),
+    ];
+    if let Some((selection, name)) = args.takes_choice(selections) {
+        let (key, sources) = (args.next()?, args.rest());
+        if selection != BitSelection::InExactlyOne && sources.len() < 2 {
+            return Err(format!("ERR BITOP {name} must be called with at least two source keys.").into());
+        }
+        return on_key(key, CompoundAct::SelectBits { selection, sources });
+    }
     let all = [
         ("and", BitOperator::And),
         ("or", BitOperator::Or),

@@ -52,11 +52,11 @@ fn flags_from_options(act: &Act) -> Option<KeyFlags> {
             | LongestCommon { .. } | CommonRanges { .. } | StringAct::SetMany { .. } => None,
         },
         Act::Compound(compound) => match &**compound {
-            SetIfEqual { .. } => Some(READ_UPDATE),
+            SetIfEqual { .. } | SetIf { .. } => Some(READ_UPDATE),
             TakeFields(..) | GetFieldsAndExpire(..) | SetFields { .. } | RankWithScore { .. }
             | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } | Transaction(_)
             | SetFieldsIfKey { .. } | RestoreExpiringHash { .. } | TrackConsumers | IsConsumerUnseen { .. }
-            | ScanPrefix { .. } | CompoundAct::SetMany { .. } => None,
+            | ScanPrefix { .. } | SelectBits { .. } | TrimReferenced { .. } | CompoundAct::SetMany { .. } => None,
         },
         Act::Key(KeyAct::Delete { .. }) => Some(REMOVE),
         Act::Key(..) | Act::List(..) | Act::Hash(..) | Act::Set(..) | Act::SortedSet(..) | Act::Stream(..)

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use dkc_kv::Expiry;
 use dkc_kv::operation::StringAct::*;
-use dkc_kv::operation::{Act, CompoundAct, Condition, KeyAct, OPERATIONS_MAX, SetAnswer, StringAct};
+use dkc_kv::operation::{
+    Act, Comparison, CompoundAct, Condition, KeyAct, OPERATIONS_MAX, SetAnswer, StringAct,
+};
 
 use super::args::{Args, MILLISECONDS, SECONDS};
 use super::row::*;
@@ -58,6 +60,10 @@ pub(crate) const ROWS: &[CommandInfo] = &group("string", [
     row("substr", 4, Reads, PerItem, Basic, one(READ), STRING | SLOW, get_range),
 ]);
 
+/// Whether each condition compares digests, and whether they must match.
+const COMPARISONS: [(&str, (bool, bool)); 4] =
+    [("ifeq", (false, true)), ("ifne", (false, false)), ("ifdeq", (true, true)), ("ifdne", (true, false))];
+
 fn delete_if(args: &mut Args<'_>) -> Parse {
     let key = args.next()?;
     match args.left() {
@@ -65,14 +71,8 @@ fn delete_if(args: &mut Args<'_>) -> Parse {
         2 => {}
         _ => return Err(arity_error(args.name)),
     }
-    let conditions = [
-        ("ifeq", (false, true)),
-        ("ifne", (false, false)),
-        ("ifdeq", (true, true)),
-        ("ifdne", (true, false)),
-    ];
     let (is_digest, must_match) =
-        args.takes_choice(conditions).ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
+        args.takes_choice(COMPARISONS).ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
     on_key(key, Act::DeleteIf { expected: args.next()?, is_digest, must_match })
 }
 
@@ -149,20 +149,27 @@ impl SetOptions {
 
 fn set(args: &mut Args<'_>) -> Result<Act, ErrorMessage> {
     let value = args.next()?;
-    let (mut options, mut answer, mut expected) = (SetOptions::default(), SetAnswer::Okay, None);
+    let (mut options, mut answer, mut comparison) =
+        (SetOptions::default(), SetAnswer::Okay, None::<Comparison>);
     while args.left() > 0 {
         if args.takes("get") {
             answer = SetAnswer::Old;
-        } else if expected.is_none() && args.takes("ifeq") {
-            expected = Some(args.next()?);
+        } else if let Some((is_digest, must_match)) = args.takes_choice(COMPARISONS) {
+            if comparison.is_some_and(|last| (last.is_digest, last.must_match) != (is_digest, must_match)) {
+                return Err(SYNTAX);
+            }
+            comparison = Some(Comparison { expected: args.next()?, is_digest, must_match });
         } else {
             options.take(args)?;
         }
     }
-    match (expected, options.condition) {
+    match (comparison, options.condition) {
         (Some(_), Some(_)) => Err(SYNTAX),
-        (Some(expected), None) => {
+        (Some(Comparison { expected, is_digest: false, must_match: true }), None) => {
             Ok(CompoundAct::SetIfEqual { value, expected, expiry: options.expiry(args.name)?, answer }.into())
+        }
+        (Some(comparison), None) => {
+            Ok(CompoundAct::SetIf { value, comparison, expiry: options.expiry(args.name)?, answer }.into())
         }
         (None, condition) => Ok(Set { value, condition, expiry: options.expiry(args.name)?, answer }.into()),
     }

@@ -200,7 +200,7 @@ fn is_push(act: &Act) -> bool {
         Act::List(ListAct::Push { .. })
             | Act::Stream(StreamAct::Add { .. })
             | Act::SortedSet(SortedSetAct::Add { .. })
-    )
+    ) || matches!(act.as_compound(), Some(CompoundAct::TrimReferenced { entry: Some(_), .. }))
 }
 
 fn is_delete(act: &Act) -> bool {

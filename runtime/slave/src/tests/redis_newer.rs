@@ -38,6 +38,20 @@ const FORMS: &[&str] = &[
     "del <key>",
     "del <key> <key>",
 ];
+/// The forms that Valkey lacks, and some that prepare their keys.
+const FORMS_OF_REDIS: &[&str] = &[
+    // With `GET`, Redis 8.8 sends two replies for a malformed digest.
+    "set <key> <value> <expiry> <comparison>",
+    "set <key> <value> get ifne <value>",
+    "set <key> <value> get ifdeq 65cd25028f98f158",
+    "bitop <selection> <key> <key>",
+    "bitop <selection> <key> <key> <key>",
+    "bitop <selection> <key> <key> <key> <key>",
+    "xtrim <key> maxlen <count> <references>",
+    "set <key> <value>",
+    "xadd <key> <count>-* f v",
+    "del <key>",
+];
 const KEYS: [&str; 3] = ["{t}a", "{t}b", "{t}c"];
 
 fn choices(word: &str) -> Option<&'static [&'static str]> {
@@ -57,14 +71,15 @@ fn choices(word: &str) -> Option<&'static [&'static str]> {
         "<comparison>" => {
             &["", "ifeq 1", "ifne 1", "ifeq", "ifdeq 1", "ifdeq 65CD25028F98F158", "ifdne 65cd25028f98f158"]
         }
+        "<selection>" => &["diff", "diff1", "andor", "one"],
         "<references>" => &["", "", "keepref", "delref", "acked", "acked delref"],
         "<ids>" => &["ids 1 1-0", "ids 2 2-0 1-1", "ids 1 2-1 acked", "ids 2 1-0", "ids 0 1", "ids 1 1 1"],
         _ => return None,
     })
 }
 
-fn command(random: &mut Random) -> Vec<String> {
-    let args: Vec<&str> = random.pick(FORMS).split(' ').collect();
+fn command(random: &mut Random, forms: &[&'static str]) -> Vec<String> {
+    let args: Vec<&str> = random.pick(forms).split(' ').collect();
     let chosen = args.into_iter().map(|word| choices(word).map_or(word, |all| random.pick(all)));
     chosen.flat_map(str::split_whitespace).map(str::to_owned).collect()
 }
@@ -86,6 +101,13 @@ async fn outcome(side: &mut Answers, command: &[String]) -> Vec<RespReply> {
         });
     }
     all
+}
+
+/// If the arguments are invalid and the key has the wrong type, dkc reports the invalid arguments.
+fn name_the_wrong_type_first(ours: &mut RespReply, of_redis: &RespReply) {
+    if *ours == RespReply::Line("-ERR".into()) && *of_redis == RespReply::Line("-WRONGTYPE".into()) {
+        *ours = of_redis.clone();
+    }
 }
 
 fn split(line: &str) -> Vec<String> {
@@ -112,6 +134,15 @@ async fn exchange_dumps_of_expiring_fields(sides: &mut [Answers; 3]) {
     }
 }
 
+async fn compare_forms_of_redis([ours, redis, _]: &mut [Answers; 3], random: &mut Random) {
+    let commands = (0..500).map(|_| command(random, FORMS_OF_REDIS));
+    for command in std::iter::once(split("flushall")).chain(commands) {
+        let (mut got, want) = (outcome(ours, &command).await, outcome(redis, &command).await);
+        name_the_wrong_type_first(&mut got[0], &want[0]);
+        assert_eq!(got, want, "{command:?}");
+    }
+}
+
 /// Compares streams and their consumer groups with Redis. The rules for `entries-read`, `lag` and the number
 /// of consumers changed after 7.0.
 async fn compare_consumer_groups([ours, redis, _]: &mut [Answers; 3], random: &mut Random) {
@@ -131,11 +162,19 @@ async fn compare_consumer_groups([ours, redis, _]: &mut [Answers; 3], random: &m
         "xackdel # g acked ids 3 1-N 1-1 1-4",
         "xackdel # h acked ids 3 1-N 1-1 1-4",
         "xackdel # h delref ids 2 1-0 1-N",
+        "xack # g 1-N 1-4",
+        "xack # h 1-1 1-N",
+        "xtrim # maxlen N acked",
+        "xtrim # acked minid 1-N",
+        "xtrim # maxlen N delref",
+        "xtrim # minid 1-N keepref",
+        "xadd # acked maxlen 1 1-* f v",
+        "xadd # minid 1-N delref 1-* f v",
         "xdelex # ids 1 1-N",
         "xdelex # acked ids 3 1-N 1-1 1-4",
         "xdelex # delref ids 2 1-N 1-N",
     ];
-    for _ in 0..60 {
+    for _ in 0..120 {
         let start = ["del #", "xgroup create # g 0 mkstream", "xgroup create # h 0", "xinfo consumers # g"];
         let mut lines = Vec::from(start.map(str::to_owned));
         for _ in 0..30 {
@@ -164,7 +203,7 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
     let (mut random, mut differences, mut agreed) = (Random(1), Vec::new(), 0);
     let count = commands().min(3000);
     for number in 0..count {
-        let command = command(&mut random);
+        let command = command(&mut random, FORMS);
         let mut reply = Vec::new();
         for side in &mut sides {
             if number == count / 2 {
@@ -172,12 +211,8 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
             }
             reply.push(outcome(side, &command).await);
         }
-        // If the arguments are invalid and the key has the wrong type, dkc reports the invalid arguments.
-        if reply[0][0] == RespReply::Line("-ERR".into())
-            && reply[1][0] == RespReply::Line("-WRONGTYPE".into())
-        {
-            reply[0][0] = reply[1][0].clone();
-        }
+        let of_redis = reply[1][0].clone();
+        name_the_wrong_type_first(&mut reply[0][0], &of_redis);
         if reply[0] != reply[1] && reply[0] != reply[2] {
             differences.push(format!(
                 "{command:?}\nours   {:?}\nredis  {:?}\nvalkey {:?}",
@@ -204,6 +239,7 @@ async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
         assert_eq!(ours, outcome(&mut sides[2], &command).await, "{line}");
     }
     exchange_dumps_of_expiring_fields(&mut sides).await;
+    compare_forms_of_redis(&mut sides, &mut random).await;
     compare_consumer_groups(&mut sides, &mut random).await;
     differences.truncate(12);
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::SlotId;
-use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX};
+use dkc_kv::operation::BULK_OPERATIONS_MAX;
 use dkc_kv::{OPERATIONS_MAX_BYTES, Operation, Operations, Value};
 
 use super::drafts::{AnswerUse, Call, Drafts, is_error};
 use crate::evaluation::{Leader, ScriptAbort};
+use crate::operations::simple_acts::SimpleActs;
+pub(super) use crate::operations::simple_acts::on_key;
 use crate::operations::whole_value::TOO_LARGE;
 use crate::operations::{abort_text, reports_limit};
 
@@ -47,10 +49,6 @@ pub(super) fn into_reply(answer: Answer) -> Result<Value, ScriptAbort> {
 
 pub(super) fn text_of(answer: Value) -> Option<Bytes> {
     if let Value::Text(text) = answer { Some(text) } else { None }
-}
-
-pub(super) fn on_key(key: &Bytes, act: impl Into<Act>) -> Operation {
-    Operation { key: key.clone(), act: act.into() }
 }
 
 pub(super) fn exact(operation: Operation) -> Call {
@@ -145,5 +143,20 @@ impl<'e> Engine<'e> {
 
     pub(crate) fn abort(&self, error: impl std::fmt::Display) -> ScriptAbort {
         ScriptAbort(abort_text(self.request, &Value::error(error.to_string())))
+    }
+}
+
+impl SimpleActs for Engine<'_> {
+    type Abort = ScriptAbort;
+
+    fn run(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
+        into_reply(self.run_one(operation))
+    }
+
+    fn must_run(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
+        self.run_one(operation).map_err(|failure| match failure {
+            Failure::Error(error) => ScriptAbort(abort_text(self.request, &error)),
+            Failure::Abort(abort) => abort,
+        })
     }
 }

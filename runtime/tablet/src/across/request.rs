@@ -13,11 +13,11 @@ use dkc_kv::operation::{
 use dkc_kv::quota::may_grow;
 use dkc_kv::{Fault, Key, OPERATIONS_MAX_BYTES, Operation, Operations, Value};
 
-use super::engine::{Answer, Engine, exact, into_reply};
+use super::engine::{Answer, Engine, checked, exact, into_reply};
 use crate::evaluation::ScriptAbort;
 use crate::evaluation::host::{Executor, check_growth, run_script};
-use crate::operations::join_answers;
 use crate::operations::whole_value::Cause;
+use crate::operations::{compound_writes, join_answers};
 
 /// Returns whether a draft can run the operation unchanged.
 fn is_direct(namespace: &Namespace, operation: &Operation) -> bool {
@@ -157,6 +157,9 @@ impl Engine<'_> {
                     };
                     self.read_streams(command, starts.iter().copied().map(read).collect())
                 }
+                CompoundAct::SetIf { .. }
+                | CompoundAct::SelectBits { .. }
+                | CompoundAct::TrimReferenced { .. } => checked(compound_writes::carry_out(self, command)?),
                 _ => self.key_by_key(command),
             },
             _ => self.key_by_key(command),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dkc_cluster::ring::slot_of;
+use dkc_kv::operation::stream::{IdRange, StreamId};
 use dkc_kv::operation::{Act, BULK_OPERATIONS_MAX, KeyAct, Script};
 use dkc_kv::{Key, OPERATIONS_MAX_BYTES, Operation, Operations, Value};
 
@@ -9,8 +10,8 @@ use super::host::{Executor, ScriptResult, check_growth, run_script};
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Leader, ScriptAbort};
 use crate::apply::ApplyContext;
-use crate::operations::compound_writes::{self, SimpleActs};
-use crate::operations::{Step, abort_text};
+use crate::operations::simple_acts::SimpleActs;
+use crate::operations::{Step, abort_text, compound_writes};
 use crate::{KEPT_VALUE_MAX_BYTES, Rows};
 
 /// Consecutive deletions are recorded as one `DEL` of at most this many keys.
@@ -182,6 +183,10 @@ impl<R: Rows> SimpleActs for Calls<'_, '_, R> {
 
     fn run(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         self.step(operation)
+    }
+
+    fn entry_ids(&self, key: &Bytes, range: IdRange) -> Option<Vec<StreamId>> {
+        self.context.view().ids_in_stream(&self.command.key.namespace, key, range)
     }
 
     fn must_run(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {

@@ -70,7 +70,7 @@ fn after_dump(sequence: u64, act: KeyAct) -> Item {
 
 /// The answers to a batch, from a tablet that is opened for it.
 fn answers(rows: &mut BTreeMap<Vec<u8>, Bytes>, items: Vec<Item>) -> Vec<Value> {
-    let mut tablet = Tablet::open(rows, VALUE_MAX_BYTES_DEFAULT, ALL_SLOTS).unwrap();
+    let mut tablet = Tablet::open(rows, dkc_kv::VALUE_MAX_BYTES_LIMIT, ALL_SLOTS).unwrap();
     let batch = Batch { now_ms: 1000, epoch: 1, items };
     let evaluated = Evaluation::new(&tablet, &batch, INDEX).run(rows, &batch, &Lines).unwrap();
     let logged = Batch::decode(&evaluated.batch.encode()).unwrap();
@@ -104,6 +104,14 @@ fn delifeq_deletes_only_a_string_with_the_given_value() {
         assert_eq!(answers(rows, vec![script(sequence, line, false)]), [Value::Integer(want)], "{line}");
     }
     assert_eq!(answers(rows, vec![plain(8, "delifeq n 1")]), [Value::Fault(dkc_kv::Fault::WrongType)]);
+}
+
+#[test]
+fn a_stream_is_trimmed_by_its_references_although_its_entries_exceed_an_answer() {
+    let (rows, value) = (&mut BTreeMap::new(), "v".repeat(5_000_000));
+    (1..=16).for_each(|id| drop(answers(rows, vec![script(id, &format!("xadd n {id} f {value}"), false)])));
+    answers(rows, vec![script(17, "xgroup create n g $", false)]);
+    assert_eq!(answers(rows, vec![plain(18, "xtrim n maxlen 0 acked")]), [Value::Integer(16)]);
 }
 
 #[test]

@@ -58,6 +58,9 @@ impl<R: Rows> View<'_, R> {
                 Ok(Value::Integer(self.is_consumer_unseen(key, group, consumer, *since_ms)?.into()))
             }
             CompoundAct::SetIfEqual { .. }
+            | CompoundAct::SetIf { .. }
+            | CompoundAct::SelectBits { .. }
+            | CompoundAct::TrimReferenced { .. }
             | CompoundAct::SetMany { .. }
             | CompoundAct::TakeFields(..)
             | CompoundAct::GetFieldsAndExpire(..)

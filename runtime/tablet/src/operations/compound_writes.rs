@@ -7,29 +7,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dkc_kv::model::expire_fields;
-use dkc_kv::operation::{Act, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct};
+use dkc_kv::operation::{
+    Act, BitSelection, Comparison, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct,
+};
 use dkc_kv::{Expiry, Fault, Operation, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The executor of the simple actions.
-pub(crate) trait SimpleActs {
-    /// The reason why the whole command ends.
-    type Abort;
-    /// Runs an operation. An error is returned as its answer.
-    fn run(&mut self, operation: Operation) -> Answer<Self>;
-    /// Runs an operation, and aborts the command if it returns an error.
-    fn must_run(&mut self, operation: Operation) -> Answer<Self>;
-    /// Whether an old entry is replayed, whose answer a session has stored (R1).
-    fn needs_old_answers(&self) -> bool {
-        false
-    }
-}
-
-type Answer<A> = Result<Value, <A as SimpleActs>::Abort>;
-
-fn on_key(key: &Bytes, act: impl Into<Act>) -> Operation {
-    Operation { key: key.clone(), act: act.into() }
-}
+use super::referenced_trim;
+use super::simple_acts::{Answer, SimpleActs, on_key};
 
 /// Carries out an operation whose action is composed of simple ones.
 pub(crate) fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation) -> Answer<A> {
@@ -44,49 +29,115 @@ pub(crate) fn carry_out<A: SimpleActs>(acts: &mut A, operation: &Operation) -> A
             error => Ok(error),
         },
         Act::DeleteIf { expected, is_digest, must_match } => {
-            delete_if(acts, key, expected, *is_digest, *must_match)
+            let comparison =
+                Comparison { expected: expected.clone(), is_digest: *is_digest, must_match: *must_match };
+            delete_if(acts, key, &comparison)
         }
         _ => acts.run(operation.clone()),
     }
 }
 
-fn delete_if<A: SimpleActs>(
+/// Returns whether a string meets the condition, or the error for the client.
+fn compare(value: &[u8], Comparison { expected, is_digest, must_match }: &Comparison) -> Result<bool, Value> {
+    let matches = match expected.len() {
+        _ if !is_digest => value == expected,
+        16 => expected.eq_ignore_ascii_case(format!("{:016x}", xxh3_64(value)).as_bytes()),
+        _ => return Err(Value::error("ERR must be exactly 16 hexadecimal characters")),
+    };
+    Ok(matches == *must_match)
+}
+
+fn delete_if<A: SimpleActs>(acts: &mut A, key: &Bytes, comparison: &Comparison) -> Answer<A> {
+    match acts.run(on_key(key, StringAct::Get))? {
+        Value::Nil => Ok(Value::Integer(0)),
+        Value::Fault(Fault::WrongType) => {
+            Ok(Value::error("ERR Key should be of string type if conditions are specified"))
+        }
+        Value::Text(value) => match compare(&value, comparison) {
+            Ok(true) => acts.run(on_key(key, KeyAct::Delete { others: Vec::new() })),
+            Ok(false) => Ok(Value::Integer(0)),
+            Err(error) => Ok(error),
+        },
+        error => Ok(error),
+    }
+}
+
+fn set_if<A: SimpleActs>(
     acts: &mut A,
     key: &Bytes,
-    expected: &[u8],
-    is_digest: bool,
-    must_match: bool,
+    comparison: &Comparison,
+    value: &Bytes,
+    expiry: Option<Expiry>,
+    answer: SetAnswer,
 ) -> Answer<A> {
-    let matches = match acts.run(on_key(key, StringAct::Get))? {
-        Value::Nil => return Ok(Value::Integer(0)),
-        Value::Fault(Fault::WrongType) => {
-            return Ok(Value::error("ERR Key should be of string type if conditions are specified"));
-        }
-        Value::Text(value) if !is_digest => value == expected,
-        Value::Text(_) if expected.len() != 16 => {
-            return Ok(Value::error("ERR must be exactly 16 hexadecimal characters"));
-        }
-        Value::Text(value) => expected.eq_ignore_ascii_case(format!("{:016x}", xxh3_64(&value)).as_bytes()),
-        error => return Ok(error),
+    let old = acts.run(on_key(key, StringAct::Get))?;
+    let is_met = match &old {
+        Value::Text(old) => compare(old, comparison),
+        Value::Nil => Ok(!comparison.must_match),
+        _ => return Ok(old),
     };
-    if matches != must_match {
-        return Ok(Value::Integer(0));
+    match is_met {
+        Ok(true) => {
+            acts.run(on_key(key, StringAct::Set { value: value.clone(), condition: None, expiry, answer }))
+        }
+        Ok(false) => Ok(if answer == SetAnswer::Old { old } else { Value::Nil }),
+        Err(error) => Ok(error),
     }
-    acts.run(on_key(key, KeyAct::Delete { others: Vec::new() }))
+}
+
+/// Implements the operators of `BITOP` that Redis 8 has added. It holds one source at a time.
+fn select_bits<A: SimpleActs>(
+    acts: &mut A,
+    key: &Bytes,
+    selection: BitSelection,
+    sources: &[Bytes],
+) -> Answer<A> {
+    // For each byte, the bits of the first source, and those that one or several of the others have.
+    let (mut first, mut others) = (None, Vec::<(u8, u8)>::new());
+    for source in sources {
+        let text = match acts.run(on_key(source, StringAct::Get))? {
+            Value::Text(text) => text,
+            Value::Nil => Bytes::new(),
+            error => return Ok(error),
+        };
+        others.resize(others.len().max(text.len()), (0, 0));
+        if first.is_none() {
+            first = Some(text);
+            continue;
+        }
+        for ((any, several), byte) in others.iter_mut().zip(&text) {
+            (*any, *several) = (*any | byte, *several | *any & byte);
+        }
+    }
+    let padded = first.iter().flatten().copied().chain(std::iter::repeat(0));
+    let value = Bytes::from_iter(others.iter().zip(padded).map(|(&(any, several), first)| match selection {
+        BitSelection::OnlyInFirst => first & !any,
+        BitSelection::OnlyInOthers => any & !first,
+        BitSelection::InFirstAndOthers => first & any,
+        BitSelection::InExactlyOne => (first ^ any) & !several,
+    }));
+    let store: Act = match value.len() {
+        0 => KeyAct::Delete { others: Vec::new() }.into(),
+        _ => StringAct::Set { value, condition: None, expiry: Some(Expiry::Never), answer: SetAnswer::Okay }
+            .into(),
+    };
+    acts.must_run(on_key(key, store))?;
+    Ok(Value::count(others.len()))
 }
 
 fn carry_out_compound<A: SimpleActs>(acts: &mut A, operation: &Operation, act: &CompoundAct) -> Answer<A> {
     let key = &operation.key;
     match act {
         CompoundAct::SetIfEqual { value, expected, expiry, answer } => {
-            match acts.run(on_key(key, StringAct::Get))? {
-                Value::Text(old) if old == *expected => {
-                    let (value, expiry, answer) = (value.clone(), *expiry, *answer);
-                    acts.run(on_key(key, StringAct::Set { value, condition: None, expiry, answer }))
-                }
-                Value::Text(_) if *answer != SetAnswer::Old => Ok(Value::Nil),
-                old_or_error => Ok(old_or_error),
-            }
+            let comparison = Comparison { expected: expected.clone(), is_digest: false, must_match: true };
+            set_if(acts, key, &comparison, value, *expiry, *answer)
+        }
+        CompoundAct::SetIf { value, comparison, expiry, answer } => {
+            set_if(acts, key, comparison, value, *expiry, *answer)
+        }
+        CompoundAct::SelectBits { selection, sources } => select_bits(acts, key, *selection, sources),
+        CompoundAct::TrimReferenced { entry, trim, references } => {
+            referenced_trim::carry_out(acts, key, entry.as_ref(), *trim, *references)
         }
         CompoundAct::SetMany { value, others, condition, expiry } => {
             if let Some(condition) = condition {

@@ -4,14 +4,17 @@
 //! command is rolled back if it exceeds the budget, or if an operation fails after it has changed a row.
 //! It is also rolled back if an operation exceeds a limit that Redis does not have.
 
+use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_base::mutant::Mutant;
 use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::operation::Act;
 use dkc_kv::operation::evaluated::{Check, Digest};
+use dkc_kv::operation::stream::{IdRange, StreamId};
 use dkc_kv::{Fault, Operation, Operations, Reply, Value};
 
-use super::compound_writes::{self, SimpleActs};
+use super::compound_writes;
+use super::simple_acts::SimpleActs;
 use super::{join_answers, key_of};
 use crate::apply::ApplyContext;
 use crate::budget::{Meter, work_limit_error};
@@ -54,6 +57,10 @@ impl<R: Rows> SimpleActs for DirectActs<'_, '_, R> {
             Step::Answer(answer) if !self.context.meter.is_exceeded() => Ok(answer),
             Step::Answer(error) | Step::Abort(error) => Err(Ok(error)),
         }
+    }
+
+    fn entry_ids(&self, key: &Bytes, range: IdRange) -> Option<Vec<StreamId>> {
+        self.context.view().ids_in_stream(self.namespace, key, range)
     }
 
     fn must_run(&mut self, operation: Operation) -> Result<Value, Self::Abort> {

@@ -3,7 +3,7 @@
 mod groups;
 mod ids;
 
-use dkc_kv::operation::stream::{GroupAct, IdRange, NewId, StreamId, Trim, TrimStrategy};
+use dkc_kv::operation::stream::{GroupAct, IdRange, NewEntry, NewId, StreamId, Trim, TrimStrategy};
 use dkc_kv::operation::{Act, CompoundAct, EntryDeletion, References, StreamAct, StreamStart};
 
 use super::args::Args;
@@ -48,7 +48,7 @@ pub(crate) const ROWS: &[CommandInfo] = &group("stream", [
     row("xsetid", -3, Writes, Constant, Scripts, one(UPDATE), STREAM | FAST,
         |args| on_key(args.next()?, set_id(args)?)),
     row("xtrim", -4, Writes, PerItem, Scripts, one(DELETE), STREAM | SLOW,
-        |args| on_key(args.next()?, StreamAct::Trim(parse_trim_options(args, false)?.0.ok_or(SYNTAX)?))),
+        |args| on_key(args.next()?, trim(args)?)),
 ]);
 
 #[rustfmt::skip]
@@ -103,6 +103,8 @@ const XINFO: &[Subcommand] = &[
 
 /// The default `LIMIT` of approximate trimming (`~`), as in Redis.
 const TRIM_LIMIT_DEFAULT: u64 = 10_000;
+const REFERENCES: [(&str, References); 3] =
+    [("keepref", References::Keep), ("delref", References::Delete), ("acked", References::Wait)];
 /// The default `COUNT` of `XINFO STREAM FULL`.
 const FULL_COUNT_DEFAULT: u64 = 10;
 
@@ -137,12 +139,10 @@ fn all_ids(args: &mut Args<'_>) -> Result<Vec<StreamId>, ErrorMessage> {
 
 /// Parses `[KEEPREF | DELREF | ACKED] IDS count id…`, whose two parts may come in any order.
 fn deletion(args: &mut Args<'_>) -> Result<(References, Vec<StreamId>), ErrorMessage> {
-    let choices =
-        [("keepref", References::Keep), ("delref", References::Delete), ("acked", References::Wait)];
     let (mut references, mut words) = (None, None);
     while args.left() > 0 {
         if references.is_none()
-            && let Some(choice) = args.takes_choice(choices)
+            && let Some(choice) = args.takes_choice(REFERENCES)
         {
             references = Some(choice);
         } else if take_option(args, "ids") {
@@ -160,8 +160,16 @@ fn deletion(args: &mut Args<'_>) -> Result<(References, Vec<StreamId>), ErrorMes
     Ok((references.unwrap_or(References::Keep), ids))
 }
 
-/// Parses the options of `XADD` and `XTRIM`. Returns the trimming options and whether `NOMKSTREAM` was given.
-fn parse_trim_options(args: &mut Args<'_>, is_add: bool) -> Result<(Option<Trim>, bool), ErrorMessage> {
+/// The options of `XADD` and `XTRIM`.
+struct TrimOptions {
+    trim: Option<Trim>,
+    references: References,
+    /// `NOMKSTREAM`
+    only_if_present: bool,
+}
+
+fn parse_trim_options(args: &mut Args<'_>, is_add: bool) -> Result<TrimOptions, ErrorMessage> {
+    let mut references = None;
     let (mut keep, mut is_rough, mut limit, mut only_if_present) = (None, false, None, false);
     loop {
         let is_length = take_option(args, "maxlen");
@@ -181,6 +189,10 @@ fn parse_trim_options(args: &mut Args<'_>, is_add: bool) -> Result<(Option<Trim>
             limit = Some(zero_is_all(parse_unsigned(args, "ERR The LIMIT argument must be >= 0.")?));
         } else if is_add && args.takes("nomkstream") {
             only_if_present = true;
+        } else if references.is_none()
+            && let Some(choice) = args.takes_choice(REFERENCES)
+        {
+            references = Some(choice);
         } else {
             break;
         }
@@ -193,11 +205,20 @@ fn parse_trim_options(args: &mut Args<'_>, is_add: bool) -> Result<(Option<Trim>
         return Err(format!("ERR syntax error, LIMIT cannot be used without {missing}").into());
     }
     let limit = is_rough.then(|| limit.unwrap_or(TRIM_LIMIT_DEFAULT));
-    Ok((keep.map(|keep| Trim { keep, limit }), only_if_present))
+    let (trim, references) = (keep.map(|keep| Trim { keep, limit }), references.unwrap_or(References::Keep));
+    Ok(TrimOptions { trim, references, only_if_present })
 }
 
-fn add(args: &mut Args<'_>) -> Result<StreamAct, ErrorMessage> {
-    let (trim, only_if_present) = parse_trim_options(args, true)?;
+fn trim(args: &mut Args<'_>) -> Result<Act, ErrorMessage> {
+    let TrimOptions { trim, references, .. } = parse_trim_options(args, false)?;
+    Ok(match (trim.ok_or(SYNTAX)?, references) {
+        (trim, References::Keep) => StreamAct::Trim(trim).into(),
+        (trim, references) => CompoundAct::TrimReferenced { entry: None, trim, references }.into(),
+    })
+}
+
+fn add(args: &mut Args<'_>) -> Result<Act, ErrorMessage> {
+    let TrimOptions { trim, references, only_if_present } = parse_trim_options(args, true)?;
     let id = ids::new(&args.next().map_err(|_| arity_error("xadd"))?)?;
     let fields = args.rest();
     if fields.is_empty() || fields.len() % 2 == 1 {
@@ -206,7 +227,13 @@ fn add(args: &mut Args<'_>) -> Result<StreamAct, ErrorMessage> {
     if id == NewId::Exact(StreamId::MIN) {
         return Err("ERR The ID specified in XADD must be greater than 0-0".into());
     }
-    Ok(StreamAct::Add { id, fields, trim, only_if_present })
+    Ok(match trim.filter(|_| references != References::Keep) {
+        None => StreamAct::Add { id, fields, trim, only_if_present }.into(),
+        Some(trim) => {
+            let entry = Some(NewEntry { id, fields, only_if_present });
+            CompoundAct::TrimReferenced { entry, trim, references }.into()
+        }
+    })
 }
 
 fn range(args: &mut Args<'_>, is_reversed: bool) -> Result<StreamAct, ErrorMessage> {

@@ -20,7 +20,8 @@ const ON_ANY_TYPE: &str = "rename K K,renamenx K K,copy K J,copy K J replace,del
 /// Each seed prefers one family, so that most commands find the right type.
 const FAMILIES: [&str; 9] = [
     "set K M,append K M,mset K M K M K M,msetnx K M K M,msetex 2 K M K M nx px 50,msetex 2 K M K M xx keepttl,\
-     msetex 2 K M K M,bitop and K K K,bitop xor K K K K,bitop not K K,lcs K K,lcs K K idx withmatchlen",
+     msetex 2 K M K M,bitop and K K K,bitop xor K K K K,bitop not K K,\
+     bitop diff K K K,bitop one K K K K,set K M ifne M get,lcs K K,lcs K K idx withmatchlen",
     "pfadd K M M,pfadd K MANY,pfcount K K K,pfmerge K K K",
     "rpush K M M M,lpush K M,lmove K K left right,rpoplpush K K,blmove K K right right 0,brpop K K K 0,\
      lmpop 3 K K K left count N",

@@ -1,16 +1,13 @@
 //! Adds, deletes and trims the entries of a stream.
 
 use bytes::Bytes;
-use dkc_kv::operation::stream::{IdRange, NewId, StreamId, Trim, TrimStrategy, entry_value_bytes};
+use dkc_kv::operation::stream::{IdRange, NewId, StreamId, Trim, entry_value_bytes};
 use dkc_kv::{Fault, Key, Value};
 
 use super::rows::{Stream, id_value};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::operations::{ActResult, ELEMENTS_MAX, fault, refuse};
-
-/// Trimming with `~` removes a multiple of this, as Redis does with nodes of `stream-node-max-entries`.
-const TRIM_STEP: u64 = 100;
 
 impl<R: Rows> ApplyContext<'_, R> {
     pub(super) fn check_entry(&self, fields: &[Bytes]) -> ActResult<(), R> {
@@ -62,19 +59,10 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Trims the stream, and returns the number of removed entries. One call removes at most `ELEMENTS_MAX`.
-    fn remove_oldest(&mut self, stream: &mut Stream, Trim { keep, limit }: Trim) -> ActResult<usize, R> {
+    fn remove_oldest(&mut self, stream: &mut Stream, trim: Trim) -> ActResult<usize, R> {
         let length = stream.length();
-        let rounded =
-            |count: u64| if limit.is_none() || count == length { count } else { count - count % TRIM_STEP };
-        let most = limit.unwrap_or(u64::MAX).min(ELEMENTS_MAX as u64);
-        let range = match keep {
-            TrimStrategy::Newest(count) => IdRange::first(rounded(length.saturating_sub(count).min(most))),
-            TrimStrategy::From(id) => {
-                IdRange { end: id.previous().unwrap_or_default(), ..IdRange::first(most) }
-            }
-        };
-        let mut ids = self.view().entry_ids(stream, range)?;
-        ids.truncate(rounded(ids.len() as u64) as usize);
+        let mut ids = self.view().entry_ids(stream, trim.candidates(length, ELEMENTS_MAX as u64))?;
+        ids.truncate(trim.rounded(ids.len() as u64, length) as usize);
         Ok(self.remove_entries(stream, &ids)?.len())
     }
 

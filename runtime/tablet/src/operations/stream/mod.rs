@@ -12,6 +12,7 @@ mod transfer;
 
 use bytes::Bytes;
 pub(crate) use consumers::ConsumerActivity;
+use dkc_base::ids::Namespace;
 use dkc_kv::codec::pack;
 use dkc_kv::operation::StreamAct;
 use dkc_kv::operation::stream::{IdRange, StreamId};
@@ -30,6 +31,16 @@ fn all_keys(first: &Key, others: &[Bytes]) -> Vec<Key> {
 }
 
 impl<R: Rows> View<'_, R> {
+    /// Implements `SimpleActs::entry_ids`. After an error, the read of the entries reports it.
+    pub(crate) fn ids_in_stream(
+        &self,
+        namespace: &Namespace,
+        key: &Bytes,
+        range: IdRange,
+    ) -> Option<Vec<StreamId>> {
+        self.entry_ids(&self.open_stream(&key_of(namespace, key)).ok()??, range).ok()
+    }
+
     /// Returns the id of the newest entry that has not been deleted.
     pub(super) fn last_entry_id(&self, key: &Key) -> ActResult<Option<StreamId>, R> {
         let Some(stream) = self.open_stream(key)? else { return Ok(None) };
