@@ -12,6 +12,7 @@ const REGISTERS: usize = 1 << INDEX_BITS;
 const RANK_BITS: usize = 64 - INDEX_BITS as usize;
 const DENSE_BYTES: usize = REGISTERS / 4 * 3;
 const HEADER: [u8; 16] = *b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80";
+const DENSE_HEADER: [u8; 16] = *b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80";
 /// Redis's `hll-sparse-max-bytes`.
 const SPARSE_MAX_BYTES: usize = 3000;
 const NOT_A_HYPERLOGLOG: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
@@ -62,12 +63,29 @@ impl HyperLogLog {
     /// Returns whether `bytes` are a dense form that these elements would not change. It decodes only their
     /// registers.
     pub fn is_dense_with(bytes: &[u8], elements: &[impl AsRef<[u8]>]) -> bool {
-        bytes.len() == HEADER.len() + DENSE_BYTES
-            && bytes.starts_with(b"HYLL\0")
+        is_dense(bytes)
             && elements.iter().all(|element| {
                 let (index, rank) = register_of(element.as_ref());
                 unpack(bytes[HEADER.len()..].as_chunks().0[index / 4])[index % 4] >= rank
             })
+    }
+
+    /// Returns what `encode` would give after these elements were added to a dense form, without decoding it.
+    /// Returns `None` for other bytes, and if the sparse form might be short enough.
+    pub fn add_to_dense(bytes: &[u8], elements: &[impl AsRef<[u8]>]) -> Option<Vec<u8>> {
+        let mut out = is_dense(bytes).then(|| [&DENSE_HEADER, &bytes[HEADER.len()..]].concat())?;
+        let groups = out[HEADER.len()..].as_chunks_mut().0;
+        for (index, rank) in elements.iter().map(|element| register_of(element.as_ref())) {
+            let mut four = unpack(groups[index / 4]);
+            four[index % 4] = rank.max(four[index % 4]);
+            groups[index / 4] = pack(four);
+        }
+        let mut runs = 0;
+        let has_many_runs = groups.iter().map(|three| unpack(*three)).any(|[a, b, c, d]| {
+            runs += usize::from(a != b) + usize::from(b != c) + usize::from(c != d);
+            runs > SPARSE_MAX_BYTES
+        });
+        has_many_runs.then_some(out)
     }
 
     /// Returns the sparse form if it is short enough, and otherwise the dense form.
@@ -93,13 +111,10 @@ impl HyperLogLog {
     }
 
     fn dense(&self) -> Vec<u8> {
-        let mut out = HEADER.to_vec();
-        out[4] = 0;
+        let mut out = DENSE_HEADER.to_vec();
         out.resize(HEADER.len() + DENSE_BYTES, 0);
-        for (three, [a, b, c, d]) in
-            out[HEADER.len()..].as_chunks_mut().0.iter_mut().zip(self.0.as_chunks().0)
-        {
-            *three = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+        for (three, four) in out[HEADER.len()..].as_chunks_mut().0.iter_mut().zip(self.0.as_chunks().0) {
+            *three = pack(*four);
         }
         out
     }
@@ -126,6 +141,14 @@ impl HyperLogLog {
         let sum = of_rank[1..=RANK_BITS].iter().rev().fold(highest, |sum, count| (sum + count) / 2.0);
         (all * all / (2.0 * std::f64::consts::LN_2) / (sum + all * sigma(of_rank[0] / all))).round() as i64
     }
+}
+
+fn is_dense(bytes: &[u8]) -> bool {
+    bytes.len() == HEADER.len() + DENSE_BYTES && bytes.starts_with(b"HYLL\0")
+}
+
+fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
+    [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
 
 /// Returns the four registers in three bytes of the dense form.
@@ -183,7 +206,9 @@ mod tests {
             let bytes = counter.encode();
             assert_eq!((&bytes, HyperLogLog::decode(&bytes).as_ref()), (&counter.shortest(), Ok(&counter)));
             let is_known = HyperLogLog::is_dense_with(&counter.dense(), &[number]);
+            let added = HyperLogLog::add_to_dense(&counter.dense(), &[number]);
             assert_eq!(is_known, !counter.add(&number));
+            assert!(added.map_or(u32::from_be_bytes(number) < 4000, |added| added == counter.encode()));
         }
     }
 }

@@ -57,6 +57,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         if text.as_ref().is_some_and(|text| HyperLogLog::is_dense_with(text, elements)) {
             return Ok(Value::flag(false));
         }
+        if let Some(added) = text.as_ref().and_then(|text| HyperLogLog::add_to_dense(text, elements)) {
+            self.change_string(key, added.into())?;
+            return Ok(Value::flag(true));
+        }
         let present = text.map(|text| decode::<R>(&text)).transpose()?;
         let (mut is_changed, mut counter) = (present.is_none(), present.unwrap_or_default());
         elements.iter().for_each(|element| is_changed |= counter.add(element));
