@@ -58,6 +58,15 @@ fn wake_next(line: &mut WaitQueue) {
     }
 }
 
+/// Removes a waiter early, and wakes the one that was watching for its expiry.
+fn remove(line: &mut WaitQueue, ticket: u64) -> Option<Waiter> {
+    let (removed, now) = (line.remove(&ticket)?, Instant::now());
+    if let Some((_, behind)) = line.range(ticket..).find(|(_, place)| place.until > now) {
+        behind.wake.notify_one();
+    }
+    Some(removed)
+}
+
 impl WaitQueues {
     /// Returns a new ticket, which is larger than all earlier ones. Tickets are based on the time, so that
     /// tickets from different leaders are comparable.
@@ -117,7 +126,7 @@ impl WaitQueues {
         let mut waiting = self.0.lock();
         for id in queues {
             if let Some(line) = waiting.lines.get_mut(id)
-                && let Some(place) = line.remove(&ticket)
+                && let Some(place) = remove(line, ticket)
             {
                 place.wake.notify_one();
                 wake_next(line);
@@ -145,17 +154,18 @@ impl WaitQueues {
         wake
     }
 
-    /// Returns when the first unexpired waiter ahead of `ticket` expires, or `None` if there is none and it
-    /// is this client's turn.
-    pub fn ahead(&self, line: WaitQueueId, ticket: u64) -> Option<Instant> {
-        let now = Instant::now();
-        self.0
-            .lock()
-            .lines
-            .get(&line)?
-            .range(..ticket)
-            .map(|(_, place)| place.until)
-            .find(|until| *until > now)
+    /// Returns when the nearest unexpired waiter ahead of `ticket` expires, or `None` if there is none and it
+    /// is this client's turn. If all clients watched the first waiter, each expiry would wake them all.
+    fn ahead(&self, id: WaitQueueId, ticket: u64) -> Option<Instant> {
+        let (mut waiting, now) = (self.0.lock(), Instant::now());
+        let line = waiting.lines.get_mut(&id)?;
+        loop {
+            let (&nearest, place) = line.range(..ticket).next_back()?;
+            if place.until > now {
+                return Some(place.until);
+            }
+            line.remove(&nearest);
+        }
     }
 
     /// Records that the client is being notified of an element in the queue `ready`, and removes it from its
@@ -164,7 +174,7 @@ impl WaitQueues {
         let mut waiting = self.0.lock();
         for id in lines {
             let Some(line) = waiting.lines.get_mut(id) else { continue };
-            if let Some(place) = line.remove(&ticket).filter(|_| *id == ready) {
+            if let Some(place) = remove(line, ticket).filter(|_| *id == ready) {
                 line.insert(ticket, Waiter { until: Instant::now() + KEPT, is_notified: true, ..place });
             }
             wake_next(line);
@@ -231,6 +241,25 @@ mod tests {
         assert_eq!(poll(third.as_mut()), Poll::Pending);
         queues.leave(&ids, 2);
         assert_eq!(poll(third), Poll::Ready(true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_takes_over_from_a_vanished_one_when_the_client_between_them_has_left() {
+        let (queues, ids, start) = (WaitQueues::default(), [(1, 0)], Instant::now());
+        queues.enter(&ids, 1, start + KEPT);
+        queues.enter(&ids, 2, start + 5 * KEPT);
+        let mut third = pin!(queues.wait_for_turn(&ids, 3, start + 9 * KEPT, start + 9 * KEPT, |_| true));
+        assert_eq!(poll(third.as_mut()), Poll::Pending);
+        queues.leave(&ids, 2);
+        assert_eq!((third.await, start.elapsed()), (true, KEPT));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_two_clients_watch_for_the_same_expiry() {
+        let (queues, start) = (WaitQueues::default(), Instant::now());
+        let until = |ticket| start + Duration::from_millis(ticket);
+        (1..=100).for_each(|ticket| drop(queues.enter(&[(1, 0)], ticket, until(ticket))));
+        assert!((2..=100).all(|ticket| queues.ahead((1, 0), ticket) == Some(until(ticket - 1))));
     }
 
     #[tokio::test(start_paused = true)]
