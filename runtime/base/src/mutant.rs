@@ -150,6 +150,10 @@ mutants! {
     StalePrefetchCached,
     /// A leader that reuses its evaluation of a batch does not store the replies in the sessions.
     ReusedEvaluationForgetsReplies,
+    /// An evaluation ahead does not see the rows that the entry before it changes.
+    EvaluationAheadMissesRows,
+    /// A leader sends a script's reply before the script's entry is committed.
+    ScriptAnsweredBeforeCommit,
     /// A batch of gets reports a key as absent because its row is not in memory.
     ColdKeyReadAsAbsent,
     /// A direct multi-get reports a key as absent if its answer is unusual or lost, and does not retry.

@@ -56,8 +56,8 @@ impl ServiceHost for ReplicaHost {
         self.machine.read(std::iter::once((read, 0)), usize::MAX, 0).replies.pop().flatten()
     }
 
-    fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
-        self.machine.evaluate(batch, leader)
+    fn evaluate(&self, batch: &Batch, leader: &dyn Leader, is_ahead: bool) -> Option<EvaluatedBatch> {
+        self.machine.evaluate(batch, leader, is_ahead)
     }
 
     fn next_index(&self) -> u64 {

@@ -37,8 +37,8 @@ pub trait ServiceHost: Send + Sync {
     fn read_unchecked(&self, read: &Read) -> Option<Reply>;
 
     /// Evaluates a batch on the applied state without changing that state. Returns `None` if an entry was
-    /// applied during the evaluation.
-    fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch>;
+    /// applied during the evaluation. With `is_ahead`, it continues from the evaluation of the pending entry.
+    fn evaluate(&self, batch: &Batch, leader: &dyn Leader, is_ahead: bool) -> Option<EvaluatedBatch>;
 
     /// Returns the index of the next log entry that this replica will apply.
     fn next_index(&self) -> u64;

@@ -59,7 +59,7 @@ pub struct ScriptEvaluator {
 struct BatchEvaluation {
     host: Arc<dyn ServiceHost>,
     space: Space,
-    batch: Batch,
+    batch: Arc<Batch>,
     interpreters: Interpreters,
     interpreters_max: usize,
     abandoned: usize,
@@ -86,7 +86,7 @@ impl ScriptEvaluator {
     pub fn leader(&self, abandoned: usize) -> impl Leader + use<> {
         let batch = Batch { now_ms: self.host.now_ms(), ..Batch::default() };
         let interpreters_max = SHARED_INTERPRETERS_MAX;
-        BatchEvaluation { abandoned, interpreters_max, ..self.begin(batch) }
+        BatchEvaluation { abandoned, interpreters_max, ..self.begin(Arc::new(batch)) }
     }
 
     /// Returns the time after which the thread of an evaluation is abandoned, and the error for its client.
@@ -95,7 +95,7 @@ impl ScriptEvaluator {
         (self.host.entry_time_max() + timeout + ABANDON_DELAY, Value::error(too_slow(timeout).0))
     }
 
-    fn begin(&self, batch: Batch) -> BatchEvaluation {
+    fn begin(&self, batch: Arc<Batch>) -> BatchEvaluation {
         BatchEvaluation {
             batch,
             host: self.host.clone(),
@@ -113,15 +113,16 @@ impl ScriptEvaluator {
 
     /// Evaluates a batch and returns the entry to propose. The result has no items if the state changed
     /// during the evaluation. A batch with a script runs on a blocking thread. If a script cannot be stopped,
-    /// that thread is abandoned and the entry holds only the script's timeout error.
-    pub async fn evaluate(&self, batch: Batch) -> EvaluatedBatch {
+    /// that thread is abandoned and the entry holds only the script's timeout error. See
+    /// [`ServiceHost::evaluate`] for `is_ahead`.
+    pub async fn evaluate(&self, batch: Arc<Batch>, is_ahead: bool) -> EvaluatedBatch {
         let evaluation = Arc::new(self.begin(batch));
         if !evaluation.batch.items.iter().any(|item| item.write.has_script()) {
-            return evaluation.evaluate();
+            return evaluation.evaluate(is_ahead);
         }
         let running = THREADS.run({
             let evaluation = evaluation.clone();
-            move || evaluation.evaluate()
+            move || evaluation.evaluate(is_ahead)
         });
         match tokio::time::timeout(evaluation.entry_time_max + evaluation.timeout + ABANDON_DELAY, running)
             .await
@@ -133,8 +134,8 @@ impl ScriptEvaluator {
 }
 
 impl BatchEvaluation {
-    fn evaluate(&self) -> EvaluatedBatch {
-        self.host.evaluate(&self.batch, self).unwrap_or_default()
+    fn evaluate(&self, is_ahead: bool) -> EvaluatedBatch {
+        self.host.evaluate(&self.batch, self, is_ahead).unwrap_or_default()
     }
 
     /// Returns an entry that records a timeout error for the stuck script, so that retries do not run it
@@ -151,7 +152,7 @@ impl BatchEvaluation {
         );
         Some(EvaluatedBatch {
             first,
-            batch: Batch { items: vec![item], ..self.batch },
+            batch: Batch { items: vec![item], ..*self.batch },
             ..EvaluatedBatch::default()
         })
     }

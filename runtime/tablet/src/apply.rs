@@ -694,8 +694,14 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Adds the system and session rows, and returns all rows that the batch has changed.
     pub(crate) fn finish(self) -> Changes {
-        let mut changes = self.changes.into_changes();
-        let Tablet { state, namespaces, sessions, recount, slots, .. } = self.tablet;
+        self.tablet.with_own_rows(self.changes.into_changes())
+    }
+}
+
+impl Tablet {
+    /// Adds the rows of the in-memory state that a batch has changed.
+    pub(crate) fn with_own_rows(&mut self, mut changes: Changes) -> Changes {
+        let Tablet { state, namespaces, sessions, recount, slots, .. } = self;
         sessions.write(&mut changes, slots);
         if let Some(recount) = recount.as_mut().filter(|recount| recount.is_changed) {
             recount.is_changed = false;
@@ -708,9 +714,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         changes.insert(STATE_ROW.to_vec(), Some(state.encode()));
         changes
     }
-}
 
-impl Tablet {
     /// Allocates the next version, starting at 1. Versions are also memcached's `cas` tokens.
     pub(super) fn next_version(&mut self) -> u64 {
         self.state.version += 1;

@@ -409,6 +409,28 @@ impl NamespaceState {
     }
 }
 
+/// Visits the rows of `scan` as they are after `changes`, until `visit` returns false. The changes are in key
+/// order and within the range of the scan.
+pub(crate) fn scan_merged<'c, E>(
+    changes: impl Iterator<Item = (&'c [u8], Option<&'c [u8]>)>,
+    scan: impl FnOnce(&mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), E>,
+    mut visit: impl FnMut(&[u8], &[u8]) -> bool,
+) -> Result<(), E> {
+    let (mut changes, mut continues) = (changes.peekable(), true);
+    scan(&mut |row, stored| {
+        while continues && let Some((changed, new)) = changes.next_if(|(changed, _)| *changed < row) {
+            continues = new.is_none_or(|new| visit(changed, new));
+        }
+        let value = changes.next_if(|(changed, _)| *changed == row).map_or(Some(stored), |(_, new)| new);
+        continues = continues && value.is_none_or(|value| visit(row, value));
+        continues
+    })?;
+    while continues && let Some((changed, new)) = changes.next() {
+        continues = new.is_none_or(|new| visit(changed, new));
+    }
+    Ok(())
+}
+
 /// Visits the rows in `from..to`, until `visit` returns false or an error. The error is returned.
 pub(crate) fn try_scan_range<R: Rows>(
     rows: &R,

@@ -172,6 +172,20 @@ impl Sessions {
         !item.is_retry && (item.session == 0 || self.by_id.get(&item.session).is_some_and(is_new))
     }
 
+    /// Whether the verdicts for these items depend only on the items themselves, in this or the next batch.
+    /// `now_ms` is the sessions' clock.
+    pub(crate) fn admit_all(&self, items: &[Item], now_ms: u64) -> bool {
+        let forgets_nothing = |session: &Session| {
+            session.answers.len() + items.len() <= REPLIES_PER_SESSION_MAX
+                && now_ms + 2 * CLOCK_STEP_MAX_MS < session.last_used_ms.saturating_add(IDLE_MAX_MS)
+        };
+        items.iter().all(|item| {
+            self.is_first_attempt(item)
+                && !self.lacks_room_for(item)
+                && self.by_id.get(&item.session).is_none_or(forgets_nothing)
+        })
+    }
+
     /// Forgets the sessions that were idle for `IDLE_MAX_MS`. `now_ms` is the sessions' clock, not the
     /// replicated clock.
     pub(crate) fn forget_idle(&mut self, now_ms: u64) {

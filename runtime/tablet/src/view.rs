@@ -198,26 +198,11 @@ impl<R: Rows> View<'_, R> {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), R::Error> {
         let from = [prefix, from].concat();
-        let changes = self.changes.rows_from(&from);
-        let mut changes = changes.take_while(|(row, _)| row.starts_with(prefix)).peekable();
-        let mut continues = true;
-        self.rows.scan_range(&from, &crate::rows::prefix_end(prefix), &mut |row, value| {
-            while let Some((changed, new)) = changes.next_if(|(changed, _)| changed.as_slice() < row) {
-                if new.value().is_some_and(|new| !visit(&changed[prefix.len()..], new)) {
-                    continues = false;
-                    return false;
-                }
-            }
-            continues = match changes.next_if(|(changed, _)| changed.as_slice() == row) {
-                Some((_, new)) => new.value().is_none_or(|new| visit(&row[prefix.len()..], new)),
-                None => visit(&row[prefix.len()..], value),
-            };
-            continues
-        })?;
-        while continues {
-            let Some((changed, new)) = changes.next() else { break };
-            continues = new.value().is_none_or(|new| visit(&changed[prefix.len()..], new));
-        }
-        Ok(())
+        let changes = self.changes.rows_from(&from).take_while(|(row, _)| row.starts_with(prefix));
+        crate::rows::scan_merged(
+            changes.map(|(row, content)| (&row[..], content.value())),
+            |stored| self.rows.scan_range(&from, &crate::rows::prefix_end(prefix), stored),
+            |row, value| visit(&row[prefix.len()..], value),
+        )
     }
 }

@@ -337,6 +337,7 @@ impl Group {
             lock_signals: self.proposer.lock_signals.clone(),
             log_ends: self.log_ends.clone(),
             tuning: self.tuning.clone(),
+            overlap: Default::default(),
         }
     }
 

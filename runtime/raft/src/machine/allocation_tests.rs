@@ -132,6 +132,6 @@ fn a_batch_of_script_calls_stays_within_its_allocations() {
     });
     let want = Outcome::Reply(Reply::Value(Script::answer(Value::Integer(1), Vec::new())));
     assert_allocations(5850, |machine| {
-        assert_eq!(apply(machine, &machine.evaluate(&batch, &leader).unwrap().batch), want)
+        assert_eq!(apply(machine, &machine.evaluate(&batch, &leader, false).unwrap().batch), want)
     });
 }

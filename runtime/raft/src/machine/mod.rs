@@ -49,7 +49,7 @@ use dkc_services::pubsub::Channels;
 use dkc_services::tracking::Tracking;
 use dkc_services::wait_queues::WaitQueues;
 use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
-use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
+use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, Premise, ScriptAbort};
 use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
 use dkc_tablet::{
     Batch, Capture, Changes, EntryTerms, Origin, Outcome, Rows, Split, StorageLevel, Tablet, rows,
@@ -107,6 +107,8 @@ struct EvaluationRows<'m> {
     machine: &'m Machine,
     rows: TimedRows<'m>,
     index: u64,
+    /// An evaluation ahead continues after that entry, if the tablet is then in this state.
+    premise: Option<Premise>,
     /// Whether an access is in progress. A scan's visitor may read other rows, and must not take the lock
     /// again, because it would wait behind a writer that waits for the scan.
     is_locked: Cell<bool>,
@@ -121,7 +123,9 @@ impl EvaluationRows<'_> {
             return read(&self.rows);
         }
         let state = self.machine.state.read();
-        if state.next_index() != self.index {
+        let holds =
+            |premise: &Premise| state.tablet().is_some_and(|it| premise.holds(it, state.next_index()));
+        if state.next_index() != self.index && !self.premise.as_ref().is_some_and(holds) {
             return Err(StorageError::Dropped("the evaluation state".into()));
         }
         self.is_locked.set(true);
@@ -531,24 +535,42 @@ impl Machine {
     }
 
     /// Evaluates a batch as if it were the next entry, without changing the state. Returns `None` if an entry
-    /// was applied meanwhile, or if the replica cannot be read.
-    pub(crate) fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
+    /// was applied meanwhile, or if the replica cannot be read. With `is_ahead`, the batch follows the next
+    /// entry if that is still pending (see [`Evaluation::ahead`]).
+    pub(crate) fn evaluate(
+        &self,
+        batch: &Batch,
+        leader: &dyn Leader,
+        is_ahead: bool,
+    ) -> Option<EvaluatedBatch> {
         let state = self.lock_for_reading();
-        let index = state.next_index();
-        let evaluation = Evaluation::new(state.tablet()?, batch, index);
+        let (tablet, index) = (state.tablet()?, state.next_index());
+        let evaluation = if is_ahead {
+            Evaluation::ahead(tablet, batch, index)?
+        } else {
+            Evaluation::new(tablet, batch, index)
+        };
         drop(state);
         let rows = EvaluationRows {
             machine: self,
             rows: TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime),
             index,
+            premise: evaluation.premise().cloned(),
             is_locked: Cell::new(false),
         };
         match catch(|| evaluation.run(&rows, batch, leader)) {
             Ok(Ok(evaluated)) => Some(evaluated),
             Ok(Err(StorageError::Dropped(_) | StorageError::Unreadable(_))) => None,
             Ok(Err(error)) => dkc_platform::fatal::disk(&error),
+            Err(_) if is_ahead => None,
             Err(_) => self.evaluate_after_panic(batch, leader, index),
         }
+    }
+
+    /// See [`Tablet::adopt`].
+    pub(crate) fn adopt(&self, evaluated: &mut EvaluatedBatch) -> bool {
+        let state = self.lock_for_reading();
+        state.tablet().is_some_and(|tablet| tablet.adopt(evaluated, state.next_index()))
     }
 
     /// Handles a panic during an evaluation by evaluating the batch's first write alone. The other writes are
@@ -558,7 +580,7 @@ impl Machine {
         let first = batch.items.first()?;
         let only = |item| Batch { items: vec![item], ..*batch };
         if batch.items.len() > 1 {
-            return self.evaluate(&only(first.clone()), leader);
+            return self.evaluate(&only(first.clone()), leader, false);
         }
         let item = if first.write.needs_evaluation() {
             let ScriptAbort(reason) = ScriptAbort::because("ran into a bug in the server");

@@ -62,6 +62,10 @@ impl BatchPacer {
         self.in_flight < ENTRIES_MAX && !self.is_removing
     }
 
+    pub(crate) fn is_removing(&self) -> bool {
+        self.is_removing
+    }
+
     /// Returns when the proposer should check again if no other event wakes it.
     pub(crate) fn next_check_at(&self, waiting: usize) -> Option<Instant> {
         (waiting > 0 && self.in_flight == 0).then_some(self.hold_until)

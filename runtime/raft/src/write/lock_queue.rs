@@ -156,6 +156,11 @@ impl LockQueue {
         self.recheck_at = (!self.parked.is_empty()).then(|| Instant::now() + pause);
     }
 
+    /// Returns whether no write waits for a lock.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parked.is_empty()
+    }
+
     pub(crate) fn recheck_at(&self) -> Option<Instant> {
         self.recheck_at
     }

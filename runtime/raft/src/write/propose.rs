@@ -44,6 +44,7 @@ use tokio::time::Instant;
 use super::batching::{self, BatchPacer};
 use super::entry_clock::EntryClock;
 use super::lock_queue::{LockQueue, LockSignals, changes_locks, leaves_transaction_record};
+use super::overlap::Overlap;
 use super::pause::WritePause;
 use super::queued::{AdmittedWrite, QueuedWrite};
 use super::split_fence::{Permit, SplitFence};
@@ -89,6 +90,10 @@ fn count_for_pacing(waiting: &[AdmittedWrite]) -> usize {
     batching::count_requests(waiting.iter().map(AdmittedWrite::command_count))
 }
 
+fn count_scripts(request: &AdmittedWrite) -> usize {
+    request.all().filter(|queued| queued.write.item.write.has_script()).count()
+}
+
 /// The state of a tablet's proposing task.
 pub(crate) struct Proposer {
     pub raft: Raft,
@@ -106,6 +111,17 @@ pub(crate) struct Proposer {
     pub lock_signals: Arc<LockSignals>,
     pub log_ends: Arc<LogEnds>,
     pub tuning: Arc<Tuning>,
+    pub overlap: Overlap,
+}
+
+/// What is in flight when an entry is planned.
+#[derive(Clone, Copy, PartialEq)]
+enum Start {
+    Idle,
+    /// Another entry, beside which only an entry without evaluation may start.
+    Beside,
+    /// An entry with scripts. The new one is evaluated ahead, and proposed when that one has finished.
+    Ahead,
 }
 
 type PendingReplies = Vec<PendingWriteReply>;
@@ -132,12 +148,14 @@ impl Proposer {
         let mut pace = BatchPacer::new(Instant::now());
         let mut holds = self.pause.changes();
         // Set when an entry may contain a write that the leader evaluates, such as a script. No other entry
-        // may start while it is in flight, because an entry applied before it would void its effects (S1).
+        // is proposed while it is in flight, because an entry applied before it would void its effects (S1).
         // An entry that changes locks is alone too, because the next one is planned from its result. The flag
         // stays set for one more pass of the loop after that entry has finished, for the check below.
         let mut is_alone = false;
-        let mut metrics = self.raft.metrics();
+        let mut is_removal_due = false;
+        let (mut metrics, mut overlaps) = (self.raft.metrics(), self.overlap.subscribe());
         loop {
+            overlaps.mark_unchanged();
             let held_until = self.pause.held_until();
             let (base, is_new_leader) = {
                 let metrics = metrics.borrow_and_update();
@@ -148,14 +166,14 @@ impl Proposer {
             // Entries with evaluated writes can follow each other without a gap, and no other entry may start
             // beside them, so expired records would never be removed. The entry that removes them is
             // therefore proposed here, between two such entries.
-            if is_alone
-                && in_flight.is_empty()
-                && held_until.is_none()
+            is_removal_due |= is_alone
+                && !pace.is_removing()
                 && poll_timer.tick().now_or_never().is_some()
-                && self.is_something_expired()
-            {
+                && self.is_something_expired();
+            if is_removal_due && in_flight.is_empty() && held_until.is_none() {
+                (is_removal_due, is_alone) = (false, true);
                 pace.removal_started();
-                in_flight.push(self.propose(Batch::default(), Vec::new(), base, None));
+                in_flight.push(self.propose(Batch::default(), Vec::new(), base, None, Start::Idle));
             }
             if held_until.is_some() && in_flight.is_empty() {
                 self.pause.say_drained();
@@ -171,11 +189,16 @@ impl Proposer {
                 && !awaits_time
                 && !awaits_term
                 && lingers_until.is_none()
+                && let start = match in_flight.len() {
+                    0 => Start::Idle,
+                    1 if !is_removal_due && self.may_go_ahead(&waiting, &locks) => Start::Ahead,
+                    _ => Start::Beside,
+                }
                 && let Some((batch, taken, permit)) =
-                    self.next_entry(&mut waiting, &mut locks, &pace, in_flight.is_empty(), &mut is_alone)
+                    self.next_entry(&mut waiting, &mut locks, &pace, start, &mut is_alone)
             {
                 pace.entry_started();
-                in_flight.push(self.propose(batch, taken, base, permit));
+                in_flight.push(self.propose(batch, taken, base, permit, start));
             }
             is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
@@ -201,12 +224,13 @@ impl Proposer {
                 () = wait_until(next_check_at), if next_check_at.is_some() => {}
                 () = self.lock_signals.has_reader.notified(), if lingers_until.is_some() => locks.stop_lingering(),
                 Ok(()) = holds.changed() => {}
+                Ok(()) = overlaps.changed(), if is_alone && !waiting.is_empty() => {}
                 Ok(()) = metrics.changed(), if awaits_term => {}
                 () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.may_begin_removal() && !is_alone => {
                     if self.is_something_expired() {
                         pace.removal_started();
                         let base = self.raft.metrics().borrow_watched().last_applied;
-                        in_flight.push(self.propose(Batch::default(), Vec::new(), base, None));
+                        in_flight.push(self.propose(Batch::default(), Vec::new(), base, None, Start::Beside));
                     }
                 }
             }
@@ -228,21 +252,30 @@ impl Proposer {
         }
     }
 
-    /// Takes the writes for the next entry from `waiting`, or returns `None` if no entry may start now.
-    /// `is_idle` means that no entry is in flight. Sets `is_alone` if the new entry must stay the only one.
+    /// Transactions across tablets are planned from the locks that the entry before has left.
+    fn may_go_ahead(&self, waiting: &[AdmittedWrite], locks: &LockQueue) -> bool {
+        self.overlap.may_go_ahead(waiting.iter().map(count_scripts))
+            && locks.is_empty()
+            && waiting.iter().all(|queued| queued.write.item.write.step().is_none())
+    }
+
+    /// Takes the writes for the next entry from `waiting`, or returns `None` if no entry may start now. Sets
+    /// `is_alone` if no other entry may be proposed beside the new one.
     fn next_entry(
         &self,
         waiting: &mut Vec<AdmittedWrite>,
         locks: &mut LockQueue,
         pace: &BatchPacer,
-        is_idle: bool,
+        start: Start,
         is_alone: &mut bool,
     ) -> Option<(Batch, PendingReplies, Option<Permit<'_>>)> {
-        while pace.may_begin(count_for_pacing(waiting), Instant::now()) {
-            if !is_idle && *is_alone {
+        while !waiting.is_empty()
+            && (start == Start::Ahead || pace.may_begin(count_for_pacing(waiting), Instant::now()))
+        {
+            if start == Start::Beside && *is_alone {
                 return None;
             }
-            let ready =
+            let mut ready =
                 locks.move_ready_to_front(waiting, count_fitting, &self.machine, || self.clock.now_ms());
             if ready == 0 {
                 continue;
@@ -251,16 +284,22 @@ impl Proposer {
                 .iter()
                 .flat_map(AdmittedWrite::all)
                 .any(|queued| queued.write.item.needs_evaluation());
-            if !is_idle && needs_evaluation {
+            if start == Start::Beside && needs_evaluation {
                 return None;
             }
             let (unfenced, permit) = (waiting.len(), self.split_permit_for_runs(waiting));
             if waiting.len() < unfenced {
                 continue;
             }
-            *is_alone =
-                needs_evaluation || waiting.iter().any(|queued| changes_locks(&queued.write.item.write));
-            let ready = if needs_evaluation { separate_decisions(&mut waiting[..ready]) } else { ready };
+            *is_alone = start == Start::Ahead
+                || needs_evaluation
+                || waiting.iter().any(|queued| changes_locks(&queued.write.item.write));
+            if needs_evaluation {
+                ready = separate_decisions(&mut waiting[..ready]);
+            }
+            if needs_evaluation && start == Start::Idle {
+                ready = self.overlap.first_part(waiting[..ready].iter().map(count_scripts));
+            }
             let ready = memcached_limit::separate(
                 &mut waiting[..ready],
                 |queued, test| queued.all().any(|one| test(&one.write.item.write)),
@@ -316,6 +355,7 @@ impl Proposer {
         taken: PendingReplies,
         base: Option<LogId>,
         _permit: Option<Permit<'_>>,
+        start: Start,
     ) -> usize {
         let largest_bytes = taken.iter().map(|write| write.reservation.bytes).max().unwrap_or(0);
         if largest_bytes <= TRIED_WRITE_MAX_BYTES
@@ -324,7 +364,7 @@ impl Proposer {
         {
             return answer_all(taken, outcomes.into_iter().map(|outcome| self.answer(outcome, None)));
         }
-        run_off_runtime_if_large(largest_bytes, || self.propose_and_answer(batch, taken, base)).await
+        run_off_runtime_if_large(largest_bytes, || self.propose_and_answer(batch, taken, base, start)).await
     }
 
     /// Returns the outcomes of a batch of plain writes that change nothing, if they are valid as a read.
@@ -351,6 +391,7 @@ impl Proposer {
         mut batch: Batch,
         mut taken: PendingReplies,
         base: Option<LogId>,
+        start: Start,
     ) -> usize {
         self.hibernation.touch();
         let after = base.filter(|_| !Mutant::WatchResolvedTooEarly.is_active());
@@ -374,13 +415,15 @@ impl Proposer {
             terms.value_max_bytes = terms.value_max_bytes.min(memcached_max_bytes);
         }
         let (mut large_answers, mut unlogged, mut doubts) = (Vec::new(), None, Vec::new());
-        let mut has_fence = false;
-        if batch.items.iter().any(|item| item.needs_evaluation()) {
+        let (mut has_fence, mut may_overlap) = (false, false);
+        if start == Start::Ahead || batch.items.iter().any(|item| item.needs_evaluation()) {
             self.machine.prefetch_batch(&batch).await;
             doubts.extend(batch.items.iter().map(Item::watches_in_doubt));
-            let first;
-            EvaluatedBatch { first, batch, large_answers, unlogged, has_fence } =
-                self.evaluator.evaluate(batch).await;
+            let (first, is_kept);
+            let has_script = batch.items.iter().any(|item| item.write.has_script());
+            EvaluatedBatch { first, batch, large_answers, unlogged, has_fence, is_kept, premise: _ } =
+                self.evaluate(batch, &taken, start).await;
+            may_overlap = is_kept && has_script && batch.items.iter().all(|item| item.write.step().is_none());
             doubts.drain(..first);
             let rest = taken.split_off(first + batch.items.len() - usize::from(has_fence));
             taken.drain(..first).chain(rest).for_each(|left_out| left_out.respond.send(Answer::Busy));
@@ -390,6 +433,9 @@ impl Proposer {
             // The evaluation has replaced some of the writes.
             taken.iter_mut().for_each(|write| write.encoded = None);
             self.hibernation.touch();
+            if Mutant::ScriptAnsweredBeforeCommit.is_active() {
+                answer_from_effects(&mut taken, &batch);
+            }
         }
         let (count, mut large_answers) = (taken.len(), large_answers.into_iter());
         let deadline =
@@ -402,6 +448,7 @@ impl Proposer {
             None => {
                 let encoded = Vec::from_iter(taken.iter_mut().map(|write| write.encoded.take()));
                 let entry = self.machine.proposed.encode(batch, terms, encoded);
+                let _replication = may_overlap.then(|| self.overlap.begin_replication());
                 propose_after(&self.raft, Proposal(entry.bytes.clone()), deadline, after).await
             }
         };
@@ -431,6 +478,31 @@ impl Proposer {
             }
         };
         answer_all(taken, answers.into_iter())
+    }
+
+    /// Evaluates a batch for the next free place in the log. An evaluation ahead is repeated unless the entry
+    /// before it has left the state that it assumed, so a deposed leader drops it.
+    async fn evaluate(&self, batch: Batch, taken: &PendingReplies, start: Start) -> EvaluatedBatch {
+        let batch = Arc::new(batch);
+        let timed = async |is_ahead| {
+            let started = Instant::now();
+            let evaluated = self.evaluator.evaluate(batch.clone(), is_ahead).await;
+            let scripts = batch.items.iter().take(evaluated.batch.items.len());
+            let scripts = scripts.filter(|item| item.write.has_script()).count();
+            self.overlap.note_evaluation(scripts, started.elapsed(), evaluated.is_kept);
+            evaluated
+        };
+        if start == Start::Ahead {
+            let mut ahead = timed(true).await;
+            self.overlap.until_replicated().await;
+            if !ahead.batch.items.is_empty() && self.machine.adopt(&mut ahead) {
+                return ahead;
+            }
+            if taken.iter().any(|write| write.until <= Instant::now()) {
+                return EvaluatedBatch::default();
+            }
+        }
+        timed(false).await
     }
 
     /// Sets the tablet's clock back before a client's write, if the clock is ahead of the agreed time.
@@ -487,6 +559,18 @@ fn answer_all(taken: PendingReplies, answers: impl Iterator<Item = Answer>) -> u
         waiting.respond.send(limit_answer_size(answer, waiting.reply_is_bounded));
     }
     requests
+}
+
+/// The fault of [`Mutant::ScriptAnsweredBeforeCommit`].
+fn answer_from_effects(taken: &mut PendingReplies, batch: &Batch) {
+    for (write, item) in taken.iter_mut().zip(&batch.items) {
+        if let dkc_kv::Write::Effects(effects) = &item.write
+            && let Some(answer) = effects.answer.clone()
+        {
+            std::mem::replace(&mut write.respond, ReplySender::nobody())
+                .send(answer_with(Reply::Value(answer)));
+        }
+    }
 }
 
 /// Proposes an entry and waits until it is applied. While the leader has no lease, the proposal is retried

@@ -33,6 +33,7 @@ mod record;
 mod relay;
 mod scale;
 mod scenario;
+mod script_chains;
 mod script_counter;
 mod session_limit;
 mod slow_reads;

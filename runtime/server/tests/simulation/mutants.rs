@@ -41,8 +41,10 @@ const IMPOSSIBLE: [Mutant; 2] = [Mutant::LeaderRestore, Mutant::TimeOfCandidate]
 
 /// The mutants that have a dedicated test for the scenario that exposes them. The tests are in `leases`,
 /// `clocks`, `catching_up`, `stalls`, `disk_rollback`, `session_limit`, `pauses`, `watches`,
-/// `partial_answers` and `standby`.
-const PLAYED: [Mutant; 27] = [
+/// `partial_answers`, `script_chains` and `standby`.
+const PLAYED: [Mutant; 29] = [
+    Mutant::ScriptAnsweredBeforeCommit,
+    Mutant::EvaluationAheadMissesRows,
     Mutant::RestOfFrameReordered,
     Mutant::ClockJumpFollowedAtOnce,
     Mutant::TabletClockStaysAhead,

@@ -11,6 +11,7 @@
 //! *Invariant:* an evaluation does not change the tablet. An aborted script leaves no effects, and neither
 //! does the transaction that contains it.
 
+mod ahead;
 mod calls;
 pub(crate) mod host;
 mod no_effect;
@@ -28,7 +29,10 @@ mod unlogged;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+pub use ahead::Premise;
+use ahead::RowsAhead;
 use bytes::Bytes;
 use calls::Calls;
 use dkc_base::ids::Namespace;
@@ -106,7 +110,7 @@ pub enum Shortage {
 }
 
 /// The result of an evaluation: a batch that is ready to be proposed.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct EvaluatedBatch {
     /// The index of the first item of `batch` in the original batch. It is 0 unless the caller has given up
     /// on a stuck script and proposes only that script's error.
@@ -120,6 +124,10 @@ pub struct EvaluatedBatch {
     pub unlogged: Option<UnloggedResult>,
     /// Whether `batch` ends with an extra item that has no sender, and only ties it to its log index (S1).
     pub has_fence: bool,
+    /// Whether the evaluation has kept its state, so that the next one can continue from it.
+    pub is_kept: bool,
+    /// Present until [`Tablet::adopt`] has accepted an evaluation ahead.
+    pub premise: Option<Premise>,
 }
 
 /// The result of a batch that changes nothing. Like a read, it may be sent only after the leader has
@@ -137,6 +145,7 @@ pub struct Evaluation {
     tablet: Tablet,
     index: u64,
     slot: EvaluationSlot,
+    premise: Option<Premise>,
 }
 
 impl Batch {
@@ -218,17 +227,21 @@ impl Evaluation {
     /// Copies the state that `batch` needs. `index` is the log index after the last entry that the tablet has
     /// applied.
     pub fn new(tablet: &Tablet, batch: &Batch, index: u64) -> Evaluation {
-        Evaluation { tablet: tablet.copy_for(batch), index, slot: tablet.evaluated.clone() }
+        Evaluation { tablet: tablet.copy_for(batch), index, slot: tablet.evaluated.clone(), premise: None }
     }
 
-    /// Evaluates the batch. `rows` must be the tablet's rows at the time of the copy.
+    /// Evaluates the batch. `rows` must be the tablet's rows at the time of the copy. For an evaluation
+    /// ahead, they may change to those of its premise.
     pub fn run<R: Rows>(
         self,
         rows: &R,
         batch: &Batch,
         leader: &dyn Leader,
     ) -> Result<EvaluatedBatch, R::Error> {
-        with_any_rows(rows, |rows| self.evaluate(rows, batch, leader))
+        with_any_rows(rows, |stored| match self.premise.as_ref().map(|premise| premise.changes.clone()) {
+            None => self.evaluate(stored, batch, leader),
+            Some(changes) => self.evaluate(&RowsAhead { stored, changes: &changes }, batch, leader),
+        })
     }
 
     fn evaluate(
@@ -340,12 +353,21 @@ impl Evaluation {
         let unlogged = (!needs_entry)
             .then(|| UnloggedResult { index: self.index, outcomes: unlogged::outcomes(&items) });
         let batch = Batch { items, ..*batch };
-        if needs_entry && is_reusable && can_keep(&mut context, &batch)? {
-            let changes = context.changes;
-            let state = EvaluatedState { batch: batch.clone(), tablet: self.tablet, changes, outcomes };
+        let is_kept = needs_entry && is_reusable && can_keep(&mut context, &batch)?;
+        if is_kept {
+            let (changes, next) = (Arc::new(context.changes.into_changes()), EvaluationSlot::default());
+            let state = EvaluatedState { batch: batch.clone(), tablet: self.tablet, changes, outcomes, next };
             *self.slot.lock() = Some(Box::new(state));
         }
-        Ok(EvaluatedBatch { first: 0, batch, large_answers, unlogged, has_fence })
+        Ok(EvaluatedBatch {
+            first: 0,
+            batch,
+            large_answers,
+            unlogged,
+            has_fence,
+            is_kept,
+            premise: self.premise,
+        })
     }
 }
 

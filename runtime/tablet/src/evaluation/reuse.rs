@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 
 use crate::apply::ApplyContext;
 use crate::erased_rows::{AnyRows, RowError};
-use crate::overlay::Overlay;
 use crate::sessions::{Verdict, is_row_of_session};
 use crate::{Batch, Changes, Outcome, Tablet};
 
@@ -25,9 +24,11 @@ pub(crate) struct EvaluatedState {
     pub(super) batch: Batch,
     /// The copy on which the batch ran. Its sessions are incomplete.
     pub(super) tablet: Tablet,
-    pub(super) changes: Overlay,
+    pub(super) changes: Arc<Changes>,
     /// The outcome of each item. For a retried or refused item, `apply` replaces it.
     pub(super) outcomes: Vec<Outcome>,
+    /// The slot that the tablet gets together with this state (see `ahead.rs`).
+    pub(super) next: EvaluationSlot,
 }
 
 /// The place where an evaluation leaves its state. A tablet abandons the place whenever it changes, so it
@@ -64,11 +65,11 @@ impl EvaluatedState {
         tablet: &mut Tablet,
         rows: &AnyRows<'_>,
     ) -> Result<(Vec<Outcome>, Changes), RowError> {
-        let EvaluatedState { batch, tablet: copy, changes, mut outcomes } = self;
+        let EvaluatedState { batch, tablet: copy, changes, mut outcomes, next } = self;
         let mut follower = cfg!(debug_assertions).then(|| tablet.copy_for(&batch));
         let expected = follower.as_mut().map(|follower| follower.carry_out(rows, &batch)).transpose()?;
         let own = tablet.own(rows);
-        let mut context = ApplyContext { changes, ..ApplyContext::new(tablet, &own) };
+        let mut context = ApplyContext::new(tablet, &own);
         context.move_clock(batch.now_ms);
         context.is_of_this_epoch(batch.epoch);
         for (item, outcome) in batch.items.iter().zip(&mut outcomes) {
@@ -78,8 +79,9 @@ impl EvaluatedState {
                 Verdict::Answer(answer) => *outcome = answer,
             }
         }
-        move_state_from_copy(context.tablet, copy);
-        let changes = context.finish();
+        move_state_from_copy(tablet, copy);
+        tablet.evaluated = next;
+        let changes = tablet.with_own_rows(Arc::unwrap_or_clone(changes));
         if let Some((follower, (their_outcomes, their_changes))) = follower.zip(expected) {
             let [ours, theirs] =
                 [&changes, &their_changes].map(|all| all.iter().filter(|(row, _)| !is_row_of_session(row)));

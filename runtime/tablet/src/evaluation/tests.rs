@@ -171,6 +171,10 @@ impl Replicas {
         Evaluation::new(&self.leader, &batch, INDEX).run(&self.rows, &batch, &Lines).unwrap().batch
     }
 
+    fn evaluate_ahead(&self, batch: Batch) -> Option<EvaluatedBatch> {
+        Some(Evaluation::ahead(&self.leader, &batch, INDEX)?.run(&self.rows, &batch, &Lines).unwrap())
+    }
+
     /// Checks that both replicas agree, and returns whether the leader has reused its evaluation.
     fn apply(&mut self, batch: &Batch) -> bool {
         let batch = Batch::decode(&batch.encode()).unwrap();
@@ -225,6 +229,43 @@ fn an_evaluation_of_another_batch_or_state_is_not_reused() {
 }
 
 #[test]
+fn an_evaluation_ahead_is_adopted_only_after_the_entry_that_it_assumed() {
+    let batch = |items| Batch { now_ms: 10, epoch: 1, items };
+    let first = || script(2, "rpush n a b; set gone 1; del gone", false);
+    let check = |second: Item, applied: &dyn Fn(Batch) -> Vec<Batch>, want: bool| {
+        let mut replicas = Replicas::new();
+        let pending = replicas.evaluate(10, vec![first()]);
+        let mut ahead = replicas.evaluate_ahead(batch(vec![second])).unwrap();
+        let entries = applied(pending);
+        entries.iter().for_each(|entry| _ = replicas.apply(entry));
+        assert_eq!(replicas.leader.adopt(&mut ahead, INDEX + 1), want, "after {entries:?}");
+        if want {
+            let Write::Effects(effects) = &ahead.batch.items[0].write else { panic!("it was not evaluated") };
+            assert_eq!(Script::unpack(effects.answer.clone().unwrap()).0, Value::Text("a".into()));
+            assert!(!ahead.batch.is_void_at(INDEX + 1) && replicas.apply(&ahead.batch));
+        }
+    };
+    let (second, other) = (|| script(3, "lpop n", false), || batch(vec![plain(4, "del n")]));
+    check(second(), &|pending| vec![pending], true);
+    check(second(), &|_| Vec::new(), false);
+    check(second(), &|_| vec![other()], false);
+    check(second(), &|pending| vec![pending, other()], false);
+    // The network has duplicated a request of the pending entry.
+    check(first(), &|pending| vec![pending], false);
+}
+
+#[test]
+fn a_retry_or_a_new_session_is_not_evaluated_ahead() {
+    let replicas = Replicas::new();
+    let ahead = |item| replicas.evaluate_ahead(Batch { now_ms: 10, epoch: 1, items: vec![item] }).is_some();
+    let next = || script(3, "incr n", false);
+    assert!(!ahead(next()), "no entry is pending");
+    replicas.evaluate(10, vec![script(2, "incr n", false)]);
+    let items = [next(), Item { is_retry: true, ..next() }, Item { session: 2, ..next() }];
+    assert_eq!(items.map(ahead), [true, false, false]);
+}
+
+#[test]
 fn a_reused_evaluation_notices_a_watch_that_began_after_it() {
     let (mut replicas, key) =
         (Replicas::new(), Key { namespace: "{app}".parse().unwrap(), bytes: "n".into() });
@@ -235,14 +276,50 @@ fn a_reused_evaluation_notices_a_watch_that_began_after_it() {
     assert_ne!(replicas.leader.absent_watches.resolve(&key, token), 0);
 }
 
+fn random_commands() -> Vec<&'static str> {
+    "set K 1 px 9, set K 2, get K, incr K, del K a b, rpush K x, lpop K, hset K f v g w, \
+    hpexpire K 7 fields 1 f, hgetall K, xadd K * f v, zadd K xx 1 m, sadd K m, pexpire K 5, persist K, \
+    rename K a, copy K b, publish c m, flushdb, forever"
+        .split(", ")
+        .collect()
+}
+
+#[test]
+fn an_adopted_evaluation_equals_one_after_the_entry() {
+    let commands = [random_commands(), vec!["keys *", "dbsize", "lrange K 0 -1", "xrange K - +"]].concat();
+    let (mut replicas, mut seed, mut adopted) = (Replicas::new(), 1, 0);
+    let mut draw = |bound: usize| {
+        seed = dkc_resp::next_seed(seed);
+        (seed >> 16) as usize % bound
+    };
+    let mut pending = Batch::default();
+    for round in 1..2000 {
+        let items = (0..=draw(2)).map(|_| {
+            let lines =
+                [(); 2].map(|()| commands[draw(commands.len())].replace('K', ["a", "b", "n"][draw(3)]));
+            Item { answered_below: 3 * round, ..script(3 * round + draw(4) as u64, &lines.join("; "), false) }
+        });
+        let batch = Batch { now_ms: 3 * round, epoch: 1, items: items.collect() };
+        let ahead = replicas.evaluate_ahead(batch.clone());
+        replicas.apply(&pending);
+        let expected = Evaluation::new(&replicas.follower, &batch, INDEX + 1);
+        let expected = expected.run(&replicas.rows, &batch, &Lines).unwrap();
+        replicas.follower.take_evaluation();
+        if let Some(mut ahead) = ahead
+            && replicas.leader.adopt(&mut ahead, INDEX + 1)
+        {
+            assert_eq!((&ahead.batch, ahead.unlogged), (&expected.batch, expected.unlogged));
+            (pending, adopted) = (ahead.batch, adopted + 1);
+        } else {
+            pending = replicas.evaluate(batch.now_ms, batch.items);
+        }
+    }
+    assert!(adopted > 300, "only {adopted} evaluations were adopted");
+}
+
 #[test]
 fn the_leader_and_a_follower_agree_on_random_scripts() {
-    let commands: Vec<&str> =
-        "set K 1 px 9, set K 2, get K, incr K, del K a b, rpush K x, lpop K, hset K f v g w, \
-        hpexpire K 7 fields 1 f, hgetall K, xadd K * f v, zadd K xx 1 m, sadd K m, pexpire K 5, persist K, \
-        rename K a, copy K b, publish c m, flushdb, forever"
-            .split(", ")
-            .collect();
+    let commands = random_commands();
     let (mut replicas, mut seed, mut reused) = (Replicas::new(), 1, 0);
     let mut draw = |bound: usize| {
         seed = dkc_resp::next_seed(seed);
