@@ -25,6 +25,7 @@ const SOURCE: &[u8] = b"
         end
     end
     if ARGV[3] then return packed end
+    redis.setresp(2)
     local is_json, value = pcall(cjson.decode, text)
     if is_json and type(value) == 'string' then
         return cjson.decode(cjson.encode(value)) == value and cmsgpack.unpack(cmsgpack.pack(value)) == value
