@@ -449,7 +449,7 @@ impl<'s> Stack<'s> {
         visited
     }
 
-    /// Opens Lua's own libraries, except those that reach the system.
+    /// Opens Lua's base library, `table`, `string` and `math`. It omits `io`, `os`, `package` and `debug`.
     pub(crate) fn open_libraries(&mut self) -> Result<()> {
         for open in [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math] {
             self.grow(1).map(|()| unsafe { ffi::lua_pushcfunction(self.state, open) })?;

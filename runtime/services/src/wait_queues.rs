@@ -58,7 +58,8 @@ fn wake_next(line: &mut WaitQueue) {
     }
 }
 
-/// Removes a waiter early, and wakes the one that was watching for its expiry.
+/// Removes a waiter before it expires. The next waiter sleeps until that expiry, so it is woken to check its
+/// position again.
 fn remove(line: &mut WaitQueue, ticket: u64) -> Option<Waiter> {
     let (removed, now) = (line.remove(&ticket)?, Instant::now());
     if let Some((_, behind)) = line.range(ticket..).find(|(_, place)| place.until > now) {

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What the proposer has measured for its last entry with scripts.
+/// The durations that the proposer measured for its last entry with scripts.
 #[derive(Clone, Copy, Default)]
 struct Times {
-    /// Zero if no evaluation could have continued from that entry's.
+    /// The average time to evaluate one script, or zero if that evaluation did not keep its state.
     for_script: Duration,
     replication: Duration,
 }

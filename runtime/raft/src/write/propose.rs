@@ -114,13 +114,14 @@ pub(crate) struct Proposer {
     pub overlap: Overlap,
 }
 
-/// What is in flight when an entry is planned.
+/// Tells how a new entry may start, which depends on the entries that are still in flight.
 #[derive(Clone, Copy, PartialEq)]
 enum Start {
+    /// No entry is in flight.
     Idle,
-    /// Another entry, beside which only an entry without evaluation may start.
+    /// Another entry is in flight, so the new one must not need an evaluation.
     Beside,
-    /// An entry with scripts. The new one is evaluated ahead, and proposed when that one has finished.
+    /// An entry with scripts is in flight. The new one is evaluated now, and proposed after it.
     Ahead,
 }
 

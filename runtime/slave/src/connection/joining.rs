@@ -1,5 +1,5 @@
 //! Decides whether a connection's transaction may share a commit with the transactions of other connections.
-//! `joint_transactions.rs` executes those that may.
+//! `joint_transactions.rs` combines the admitted transactions and commits them.
 
 use dkc_kv::{Command, Write};
 use dkc_router::AdmitValue;

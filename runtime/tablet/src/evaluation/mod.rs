@@ -230,8 +230,8 @@ impl Evaluation {
         Evaluation { tablet: tablet.copy_for(batch), index, slot: tablet.evaluated.clone(), premise: None }
     }
 
-    /// Evaluates the batch. `rows` must be the tablet's rows at the time of the copy. For an evaluation
-    /// ahead, they may change to those of its premise.
+    /// Evaluates the batch. `rows` must be the tablet's rows at the time of the copy. After
+    /// [`Evaluation::ahead`], the pending entry may be applied to them while the evaluation runs.
     pub fn run<R: Rows>(
         self,
         rows: &R,

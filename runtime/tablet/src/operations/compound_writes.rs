@@ -92,7 +92,8 @@ fn select_bits<A: SimpleActs>(
     selection: BitSelection,
     sources: &[Bytes],
 ) -> Answer<A> {
-    // For each byte, the bits of the first source, and those that one or several of the others have.
+    // `first` is the first source. For each byte position, `others` has two masks: the bits that are set in
+    // at least one later source, and the bits that are set in at least two.
     let (mut first, mut others) = (None, Vec::<(u8, u8)>::new());
     for source in sources {
         let text = match acts.run(on_key(source, StringAct::Get))? {

@@ -75,7 +75,8 @@ fn trim_stream<A: SimpleActs>(acts: &mut A, key: &Bytes, trim: Trim, references:
     Ok(Value::count(ids.len()))
 }
 
-/// Returns the entries to remove, and the first one that stays although it is older than some of them.
+/// Returns the ids of the entries to remove, and the id of the oldest entry that was skipped because a group
+/// has not acknowledged it.
 fn select<A: SimpleActs>(
     acts: &mut A,
     key: &Bytes,
