@@ -109,37 +109,47 @@ fn set_many(args: &mut Args<'_>, only_if_none: bool) -> Parse {
     on_key(args.next()?, SetMany { value: args.next()?, others: args.pairs()?, only_if_none })
 }
 
-/// The options that `SET` and `MSETEX` share.
+/// The options that `SET`, `MSETEX` and `GETEX` share.
 #[derive(Default)]
 struct SetOptions {
     condition: Option<Condition>,
-    keeps_expiry: bool,
+    /// `KEEPTTL`, or `PERSIST` for `GETEX`.
+    has_switch: bool,
     /// The unit in milliseconds, whether the time is absolute, and the unparsed number.
     expiry: Option<(i64, bool, Bytes)>,
 }
 
 impl SetOptions {
-    /// Consumes the next option.
+    /// Consumes the next option. As in Redis, an option may be repeated, and its last value counts.
     fn take(&mut self, args: &mut Args<'_>) -> Result<(), ErrorMessage> {
-        let has_expiry = self.keeps_expiry || self.expiry.is_some();
         if self.condition != Some(Condition::Present) && args.takes("nx") {
             self.condition = Some(Condition::Absent);
         } else if self.condition != Some(Condition::Absent) && args.takes("xx") {
             self.condition = Some(Condition::Present);
-        } else if !has_expiry && args.takes("keepttl") {
-            self.keeps_expiry = true;
         } else {
-            let (unit_ms, is_absolute) = expiry_option(args).filter(|_| !has_expiry).ok_or(SYNTAX)?;
-            self.expiry = Some((unit_ms, is_absolute, args.next()?));
+            self.take_expiry(args, "keepttl")?;
         }
         Ok(())
     }
 
-    /// Returns the new expiry, or `None` for `KEEPTTL`. Call it last, because Redis checks the syntax of all
-    /// options before it validates the time.
+    /// Consumes an option that sets the expiry, or the `switch` that excludes those options.
+    fn take_expiry(&mut self, args: &mut Args<'_>, switch: &'static str) -> Result<(), ErrorMessage> {
+        if self.expiry.is_none() && args.takes(switch) {
+            self.has_switch = true;
+            return Ok(());
+        }
+        let earlier = self.expiry.as_ref().map(|(unit_ms, is_absolute, _)| (*unit_ms, *is_absolute));
+        let is_allowed = |option: &_| !self.has_switch && earlier.is_none_or(|earlier| earlier == *option);
+        let (unit_ms, is_absolute) = expiry_option(args).filter(is_allowed).ok_or(SYNTAX)?;
+        self.expiry = Some((unit_ms, is_absolute, args.next()?));
+        Ok(())
+    }
+
+    /// Returns the new expiry, or `None` with the switch. Call it last, because Redis checks the syntax of
+    /// all options before it validates the time.
     fn expiry(&self, name: &'static str) -> Result<Option<Expiry>, ErrorMessage> {
         let Some((unit_ms, is_absolute, number)) = &self.expiry else {
-            return Ok((!self.keeps_expiry).then_some(Expiry::Never));
+            return Ok((!self.has_switch).then_some(Expiry::Never));
         };
         Args { name, all: std::slice::from_ref(number), at: 0, seed: 0 }
             .expiry(*unit_ms, *is_absolute)
@@ -210,17 +220,11 @@ fn get_and_expire(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {
     if args.left() == 0 {
         return Ok(GetAndExpire { expiry: None });
     }
-    let expiry = if args.takes("persist") {
-        Expiry::Never
-    } else {
-        let (unit_ms, is_absolute) = expiry_option(args).ok_or(SYNTAX)?;
-        if args.left() != 1 {
-            return Err(SYNTAX);
-        }
-        args.expiry(unit_ms, is_absolute)?
-    };
-    args.end()?;
-    Ok(GetAndExpire { expiry: Some(expiry) })
+    let mut options = SetOptions::default();
+    while args.left() > 0 {
+        options.take_expiry(args, "persist")?;
+    }
+    Ok(GetAndExpire { expiry: Some(options.expiry(args.name)?.unwrap_or(Expiry::Never)) })
 }
 
 fn parse_lcs(args: &mut Args<'_>) -> Result<StringAct, ErrorMessage> {

@@ -43,6 +43,8 @@ const FORMS_OF_REDIS: &[&str] = &[
     // With `GET`, Redis 8.8 sends two replies for a malformed digest.
     "set <key> <value> <expiry> <comparison>",
     "set <key> <value> get ifne <value>",
+    "set <key> <value> <expiry> <expiry>",
+    "getex <key> <field-expiry> <field-expiry>",
     "set <key> <value> get ifdeq 65cd25028f98f158",
     "bitop <selection> <key> <key>",
     "bitop <selection> <key> <key> <key>",
