@@ -223,8 +223,9 @@ pub(super) enum Alone {
     Exec,
     Script(Operation),
     Subscription(Subscription),
-    /// Ends the subscriptions of a connection that has sent `RESET`, and then answers it.
-    EndReset(Box<Subscriber>),
+    /// Finishes a `RESET` after the earlier requests have their replies: ends the subscriptions, and returns
+    /// to RESP2.
+    EndReset(Option<Box<Subscriber>>),
 }
 
 /// The commands of a request on several keys. Every batch clones this iterator, so the clones share one list
@@ -753,7 +754,10 @@ impl Resp {
             dkc_resp::Request::Reset => {
                 let subscriber = self.subscriber.take();
                 self.reset();
-                subscriber.map_or(fixed_reply(RESET), |it| ParseOutcome::Alone(Alone::EndReset(Box::new(it))))
+                if subscriber.is_none() && self.version == Version::Two {
+                    return fixed_reply(RESET);
+                }
+                ParseOutcome::Alone(Alone::EndReset(subscriber.map(Box::new)))
             }
             dkc_resp::Request::Replies(replies) => {
                 self.unanswered.choose(replies);
@@ -771,7 +775,6 @@ impl Resp {
         self.is_default_unchecked = !self.admission.is_of_control_socket();
         self.transaction = Transaction::default();
         self.unanswered.reset();
-        self.version = Version::Two;
         if self.database != 0 {
             self.use_database(0, self.service.serving_name());
         }

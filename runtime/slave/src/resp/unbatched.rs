@@ -32,7 +32,10 @@ impl Resp {
             Alone::Script(operation) => Box::pin(self.run_script(operation, share)).await,
             Alone::Subscription(change) => return self.change_subscription(change, output).await,
             Alone::EndReset(subscriber) => {
-                Box::pin(subscriber.end()).await;
+                if let Some(subscriber) = subscriber {
+                    Box::pin(subscriber.end()).await;
+                }
+                self.version = dkc_resp::Version::Two;
                 Ok(RESET)
             }
             Alone::Server(request) => self.serve(request, share).await,

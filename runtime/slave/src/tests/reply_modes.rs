@@ -1,4 +1,5 @@
-//! Tests `CLIENT REPLY` inside a transaction. Its replies are not valid RESP, so the tests compare bytes.
+//! Tests the commands that change how replies are written, such as `CLIENT REPLY` inside a transaction. Some
+//! of these replies are not valid RESP, so the tests compare bytes.
 
 use super::redis::Redis;
 use super::*;
@@ -25,6 +26,14 @@ pub(super) async fn first_read(stream: &mut TcpStream, line: &str) -> String {
     let mut got = Vec::with_capacity(4096);
     tokio::time::timeout(LIMIT, stream.read_buf(&mut got)).await.expect(line).unwrap();
     String::from_utf8(got).unwrap().replace("\r\n", " ")
+}
+
+#[tokio::test]
+async fn the_replies_before_a_reset_keep_their_protocol() {
+    let slave = TestSlave::with_store().await;
+    let mut client = TcpStream::connect(&slave.redis).await.unwrap();
+    raw_replies(&mut client, "hello 3").await;
+    assert_eq!(raw_replies(&mut client, "get none; reset; get none").await, "_ +RESET $-1 ");
 }
 
 #[tokio::test]
