@@ -68,7 +68,7 @@ pub(super) struct LateReplies(pub Vec<LateReply>);
 
 impl Receive for LateReplies {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
-        let Ok(Ok(answers)) = answer.map(|frame| decode_answers(frame.body)) else { return };
+        let Ok(Ok(answers)) = answer.map(|frame| decode_answers(frame.body, false)) else { return };
         // The leader evaluated these commands together, so one final answer makes all of them final. Using
         // only some of them could put an older read after a newer one.
         let is_final = answers.iter().any(is_final);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use dkc_cluster::wire::{Answer, READS_MAX, decode_answers_keeping};
+use dkc_cluster::wire::{Answer, READS_MAX, decode_answers};
 use dkc_kv::Key;
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
@@ -75,7 +75,7 @@ impl Router {
 fn outcomes_of(shared: &Shared, body: Option<Bytes>, count: usize, keeps_texts: bool) -> Vec<Outcome> {
     // A single answer for several reads is a redirect or a refusal.
     let answers =
-        body.and_then(|body| decode_answers_keeping(body, keeps_texts).ok()).filter(|all| all.len() == count);
+        body.and_then(|body| decode_answers(body, keeps_texts).ok()).filter(|all| all.len() == count);
     let outcomes = Vec::from_iter(answers.unwrap_or_default().into_iter().map_while(|answer| match answer {
         Answer::Reply(reply) => Some(Ok(reply)),
         Answer::TooLarge { bytes } => Some(Err(RouteError::NoRoom { bytes })),

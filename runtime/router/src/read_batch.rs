@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_cluster::wire::{Answer, Frame, Kind, Reads, UNORDERED_READS_MAX, decode_answers_keeping};
+use dkc_cluster::wire::{Answer, Frame, Kind, Reads, UNORDERED_READS_MAX, decode_answers};
 use dkc_kv::Command;
 use dkc_net::{Client, ExtensionLimits, NetError, Receive};
 use dkc_platform::activity::refused;
@@ -157,8 +157,9 @@ impl Receive for ReadsInFlight {
             return;
         }
         let answers = match answer {
-            Ok(frame) => decode_answers_keeping(frame.body, calls.iter().all(|(_, call)| call.keeps_texts))
-                .unwrap_or_default(),
+            Ok(frame) => {
+                decode_answers(frame.body, calls.iter().all(|(_, call)| call.keeps_texts)).unwrap_or_default()
+            }
             Err(_) => {
                 self.shared.suspect_leader(&self.state, self.node);
                 Vec::new()

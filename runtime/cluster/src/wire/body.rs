@@ -349,28 +349,14 @@ pub fn encode_answers<'a>(answers: impl Iterator<Item = &'a Answer>, out: &mut B
     answers.for_each(|answer| put_part(out, |out| answer.encode(out)));
 }
 
-/// Decodes the answers to `Reads` or to a `Run`. Their values are slices of `body`.
-pub fn decode_answers(body: Bytes) -> Result<Vec<Answer>, BadBody> {
-    decode_answers_keeping(body, false)
-}
-
-/// Like [`decode_answers`]. See [`Reader::keeping_texts`].
-pub fn decode_answers_keeping(body: Bytes, keeps_texts: bool) -> Result<Vec<Answer>, BadBody> {
+/// Decodes the answers to `Reads` or to a `Run`. Their values are slices of `body`. For `keeps_texts`, see
+/// [`Reader::keeping_texts`].
+pub fn decode_answers(body: Bytes, keeps_texts: bool) -> Result<Vec<Answer>, BadBody> {
     let mut reader = Reader::new(&body, "answers").keeping_texts(keeps_texts);
     let mut answers = Vec::with_capacity(UNORDERED_READS_MAX);
     while reader.remaining() > 0 {
         let bytes = reader.u32()? as usize;
-        let start = body.len() - reader.remaining();
-        if body.get(start) != Some(&tag::REPLY) {
-            answers.push(Answer::decode(reader.slice(bytes)?)?);
-            continue;
-        }
-        // A reply is read in place, which saves a slice of the body.
-        reader.u8()?;
-        answers.push(Answer::Reply(reader.reply()?));
-        if body.len() - reader.remaining() != start + bytes {
-            return Err(reader.bad("a reply has another length than announced").into());
-        }
+        answers.push(Answer::read(&mut reader, bytes)?);
     }
     Ok(answers)
 }
@@ -451,40 +437,33 @@ impl Answer {
 
     /// Decodes an answer. Its values are slices of `body`.
     pub fn decode(body: Bytes) -> Result<Answer, BadBody> {
-        Answer::decode_keeping(body, false)
+        Answer::read(&mut Reader::new(&body, "answer"), body.len())
     }
 
-    /// Like [`Answer::decode`]. See [`Reader::keeping_texts`].
-    pub fn decode_keeping(mut body: Bytes, keeps_texts: bool) -> Result<Answer, BadBody> {
-        let what = "answer";
-        require_bytes(&body, 1, what)?;
-        let answer = match body.get_u8() {
-            tag::REPLY => {
-                let mut reader = Reader::new(&body, "reply").keeping_texts(keeps_texts);
-                let reply = reader.reply()?;
-                reader.end()?;
-                return Ok(Answer::Reply(reply));
-            }
-            tag::REFUSED if body == NO_SESSION => return Ok(Answer::NoSession),
-            tag::REFUSED => return Ok(Answer::Refused(text(&body)?)),
+    /// Reads an answer of exactly this many bytes.
+    pub fn read(reader: &mut Reader<'_>, bytes: usize) -> Result<Answer, BadBody> {
+        let before = reader.remaining();
+        let answer = match reader.u8()? {
+            tag::REPLY => Answer::Reply(reader.reply()?),
+            tag::REFUSED => match reader.slice(bytes.saturating_sub(1))? {
+                reason if reason == NO_SESSION => Answer::NoSession,
+                reason => Answer::Refused(text(&reason)?),
+            },
             tag::NOT_LEADER => {
-                require_bytes(&body, 16, what)?;
-                let leader = Some(NodeId(body.get_u64())).filter(|node| node.0 != 0);
-                Answer::NotLeader { leader, ring_version: RingVersion(body.get_u64()) }
+                let leader = Some(NodeId(reader.u64()?)).filter(|node| node.0 != 0);
+                Answer::NotLeader { leader, ring_version: RingVersion(reader.u64()?) }
             }
-            tag::NOT_HERE => {
-                require_bytes(&body, 8, what)?;
-                Answer::NotHere { ring_version: RingVersion(body.get_u64()) }
-            }
+            tag::NOT_HERE => Answer::NotHere { ring_version: RingVersion(reader.u64()?) },
             tag::BUSY => Answer::Busy,
             tag::UNKNOWN => Answer::Unknown,
             tag::TOO_LARGE => {
-                require_bytes(&body, 8, what)?;
-                Answer::TooLarge { bytes: usize::try_from(body.get_u64()).unwrap_or(usize::MAX) }
+                Answer::TooLarge { bytes: usize::try_from(reader.u64()?).unwrap_or(usize::MAX) }
             }
-            _ => return Err(BadBody::Malformed { what, rule: "the tag is unknown" }),
+            _ => return Err(BadBody::Malformed { what: "answer", rule: "the tag is unknown" }),
         };
-        require_end(&body, what)?;
+        if before - reader.remaining() != bytes {
+            return Err(BadBody::Malformed { what: "answer", rule: "it has another length than announced" });
+        }
         Ok(answer)
     }
 }

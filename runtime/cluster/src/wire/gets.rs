@@ -158,7 +158,7 @@ mod tests {
             put_answer(found, &mut answer);
             assert_eq!(take_answer(&mut &answer[..]), Some(found));
             for body in damaged_copies(&answer) {
-                let answers = decode_answers(body.clone());
+                let answers = decode_answers(body.clone(), false);
                 let want = match answers.as_deref() {
                     Ok([Answer::Reply(Reply::Record(record))]) => Some(Some(record.into())),
                     Ok([Answer::Reply(Reply::NotFound)]) => Some(None),

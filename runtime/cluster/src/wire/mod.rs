@@ -25,9 +25,9 @@ pub mod sources;
 mod tests;
 
 pub use body::{
-    BadBody, decode_answers, decode_answers_keeping, decode_invalidate, decode_read_index, decode_ring,
-    decode_ring_difference, decode_ring_watch, encode_answers, encode_invalidate, encode_read_index,
-    encode_ring, encode_ring_difference, encode_ring_watch,
+    BadBody, decode_answers, decode_invalidate, decode_read_index, decode_ring, decode_ring_difference,
+    decode_ring_watch, encode_answers, encode_invalidate, encode_read_index, encode_ring,
+    encode_ring_difference, encode_ring_watch,
 };
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 pub use peer_message::PeerMessage;

@@ -146,8 +146,8 @@ fn batched_reads_of_one_tablet_and_their_answers_each_use_one_body() {
     let answers = vec![Answer::Busy, Answer::TooLarge { bytes: 9 }];
     let bytes = encoded(|out| encode_answers(answers.iter(), out));
     assert_eq!(hex(&bytes), "000000010500000009070000000000000009");
-    assert_eq!(decode_answers(bytes.clone()), Ok(answers));
-    assert!(decode_answers(bytes.slice(..bytes.len() - 1)).is_err());
+    assert_eq!(decode_answers(bytes.clone(), false), Ok(answers));
+    assert!(decode_answers(bytes.slice(..bytes.len() - 1), false).is_err());
 }
 
 #[test]

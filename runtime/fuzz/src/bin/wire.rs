@@ -55,7 +55,10 @@ fn read(body: Bytes) {
     let _ = ReadAny::decode(body.clone());
     let _ = Reads::decode(body.clone());
     let _ = Run::decode(body.clone());
-    let _ = decode_answers(body.clone());
+    let _ = Chained::decode(body.clone());
+    let _ = AfterWrite::decode(body.clone());
+    let _ = decode_answers(body.clone(), true);
+    let _ = decode_answers(body.clone(), false);
     let _ = decode_invalidate(body.clone());
     let _ = decode_ring_watch(body.clone());
     let _ = decode_read_index(&body);

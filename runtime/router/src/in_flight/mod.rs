@@ -12,6 +12,7 @@ use std::time::Duration;
 use dkc_base::ids::{NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request};
+use dkc_kv::codec::Reader;
 use dkc_kv::standby::FENCED;
 use dkc_kv::{Command, NOT_EVERYWHERE, Read, Refusal, Reply};
 use dkc_net::{Client, ExtensionLimits, LARGE_FRAME_BYTES, Link, NetError, Receive};
@@ -469,7 +470,9 @@ impl InFlightCommand {
         }
         let node = self.node;
         let answer = match answer {
-            Ok(frame) => Answer::decode_keeping(frame.body, self.keeps_texts),
+            Ok(Frame { body, .. }) => {
+                Answer::read(&mut Reader::new(&body, "answer").keeping_texts(self.keeps_texts), body.len())
+            }
             Err(error) => {
                 self.is_ambiguous |= !error.is_never_sent();
                 self.timeouts += u32::from(matches!(error, NetError::NoAnswer { .. }));

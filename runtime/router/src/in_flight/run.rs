@@ -122,7 +122,7 @@ impl InFlightCommand {
     pub(super) fn receive_run(mut self: Box<Self>, answer: Result<Frame, NetError>) {
         let sent = std::mem::take(&mut self.followers.sent);
         let is_never_sent = answer.as_ref().is_err_and(NetError::is_never_sent);
-        let next = match answer.map(|frame| decode_answers(frame.body)) {
+        let next = match answer.map(|frame| decode_answers(frame.body, false)) {
             Ok(Ok(answers)) if (1..=1 + sent).contains(&answers.len()) => return self.take_answers(answers),
             Ok(_) => {
                 self.is_ambiguous = true;
