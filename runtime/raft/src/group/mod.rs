@@ -16,6 +16,7 @@ pub(crate) mod load;
 mod members;
 mod purge;
 pub(crate) mod repair_state;
+mod role;
 mod space;
 mod splitting;
 mod succession;
@@ -54,7 +55,8 @@ use tokio::time::Instant;
 pub use self::apply_lag::ApplyLags;
 pub use self::feed_report::FeedReport;
 pub use self::members::Members;
-use crate::election::timer::ElectionTimer;
+pub use self::role::RoleChanges;
+use self::role::follow_role;
 use crate::election::vote_floor::VoteFloor;
 use crate::group::election_state::ElectionState;
 use crate::group::freshness::Freshness;
@@ -123,7 +125,7 @@ pub struct GroupContext {
 /// | concern | files |
 /// |---|---|
 /// | opening, closing, progress, leadership transfer, meta proposals | `group/mod.rs` |
-/// | votes and campaigns | `group/election_state.rs`, `group/succession.rs` |
+/// | votes, campaigns and roles | `group/election_state.rs`, `group/succession.rs`, `group/role.rs` |
 /// | voters and learners | `group/members.rs`, `group/apply_lag.rs` |
 /// | admitting writes | `group/write_queue.rs`, `group/space.rs` |
 /// | reads | `read/mod.rs`, `read/leadership.rs`, `read/follower.rs`, `read/leader_query.rs` |
@@ -200,20 +202,6 @@ pub enum GroupError {
     Split { group: GroupId, why: String },
     #[error("group {group}: its members were not changed: {why}")]
     Members { group: GroupId, why: String },
-}
-
-/// A subscription to changes of a group's leader and members. See [`Group::role_changes`].
-pub struct RoleChanges(
-    openraft::type_config::alias::WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>,
-);
-
-impl RoleChanges {
-    /// Waits for the next change. Never returns once the group has stopped.
-    pub async fn next(&mut self) {
-        if self.0.changed().await.is_err() {
-            std::future::pending().await
-        }
-    }
 }
 
 fn openraft_config(
@@ -360,7 +348,7 @@ impl Group {
 
     /// Subscribes to changes of this node's role and of the group's members.
     pub fn role_changes(&self) -> RoleChanges {
-        RoleChanges(self.raft.server_metrics())
+        RoleChanges::new(&self.raft)
     }
 
     /// Returns the leader, as far as this node knows.
@@ -471,36 +459,6 @@ async fn start_raft(
         .await
         .map_err(|fatal| GroupError::Start { group, why: fatal.to_string() })?;
     Ok((raft, applier))
-}
-
-/// Reacts to changes of this node's role, and ends the process if the Raft task fails.
-///
-/// Every change invalidates the keys that slaves have cached from this replica, so that the slaves read them
-/// again from the current leader. As a follower, this replica would apply writes later than the leader, and
-/// its invalidations would come late.
-///
-/// A group whose Raft task has failed cannot be trusted or repaired in place, so the process exits and the
-/// next start recovers from disk.
-///
-/// The loop watches the server metrics and not the full metrics, which change with every entry. The channel
-/// of the server metrics closes when the Raft task ends, and the full metrics then hold the error.
-async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>, election_timer: Arc<ElectionTimer>) {
-    let mut role = raft.server_metrics();
-    let mut led = false;
-    while role.changed().await.is_ok() {
-        let leads = role.borrow_watched().state == ServerState::Leader;
-        if !std::mem::replace(&mut led, leads) && leads {
-            election_timer.record_leader_contact(machine.node());
-            group.tablet().into_iter().for_each(dkc_platform::activity::elected);
-        }
-        machine.tracking.changed_all();
-    }
-    let metrics = raft.metrics();
-    if let Err(fatal) = &metrics.borrow_watched().running_state
-        && !matches!(fatal, openraft::errors::Fatal::Stopped)
-    {
-        dkc_platform::fatal::group(group, fatal, matches!(fatal, openraft::errors::Fatal::Panicked));
-    }
 }
 
 /// A group's progress, for status and metrics.

@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_cluster::meta::{MetaCommand, MetaReply};
-use openraft::ServerState;
+use futures::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::impls::EmptyNode;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::type_config::TypeConfigExt;
+use openraft::{RaftMetrics, ServerState};
 
 use crate::inbound::messages::tests::Follower;
 use crate::types::{Entry, Membership, Payload, Types, Vote, first_log_id};
@@ -77,5 +78,20 @@ async fn a_removed_leader_is_not_reported_as_the_leader() {
         let progress = group.progress();
         assert_eq!((progress.leader, progress.is_leader), (leader, leader.is_some()), "{state:?}");
         assert_eq!(group.leader(), leader, "{state:?}");
+    }
+}
+
+#[tokio::test]
+async fn appends_from_the_same_leader_do_not_report_a_role_change() {
+    let replica = Follower::open().await;
+    let mut changes = replica.group.role_changes();
+    for (term, terms, is_change) in [(1, &[0][..], true), (1, &[0, 1], false), (2, &[0, 1, 2], true)] {
+        replica.append(Vote::new_committed(term, term), terms, None).await;
+        let wait = replica.group.raft.wait(Some(LIMIT));
+        let has_append = |now: &RaftMetrics<Types>| {
+            now.vote.leader_id.term == term && now.last_log_index == Some(terms.len() as u64 - 1)
+        };
+        wait.metrics(has_append, "the append").await.unwrap();
+        assert_eq!(changes.next().now_or_never().is_some(), is_change, "{terms:?}");
     }
 }

@@ -37,7 +37,7 @@ impl PeerSetKeeper {
                 tokio::select! {
                     biased;
                     Ok(()) = ring.changed() => placed = self.ring_peers(ring.borrow_and_update().as_deref()),
-                    () = members.next() => {}
+                    Some(_) = members.next() => {}
                     () = worker::tick(POLL_INTERVAL) => {}
                 }
                 self.update_peer_set(&placed);
