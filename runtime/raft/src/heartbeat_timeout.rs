@@ -14,7 +14,8 @@ use openraft::{AsyncRuntime, OptionalSend};
 /// connection itself.
 pub(crate) const APPEND_MAX: Duration = Duration::from_secs(5);
 
-/// The runtime `R`, with every relative timeout raised to at least [`APPEND_MAX`].
+/// The runtime `R`, with every relative timeout raised to at least [`APPEND_MAX`], and with a cheaper watch
+/// channel.
 #[derive(Debug)]
 pub struct LongTimeoutRuntime<R>(PhantomData<R>);
 
@@ -27,7 +28,7 @@ impl<R: AsyncRuntime> AsyncRuntime for LongTimeoutRuntime<R> {
     type Timeout<T, F: Future<Output = T> + OptionalSend> = R::Timeout<T, F>;
     type ThreadLocalRng = R::ThreadLocalRng;
     type Mpsc = R::Mpsc;
-    type Watch = R::Watch;
+    type Watch = crate::watch::LightWatch;
     type Oneshot = R::Oneshot;
     type Mutex<T: OptionalSend + 'static> = R::Mutex<T>;
 
@@ -76,5 +77,33 @@ impl<R: AsyncRuntime> AsyncRuntime for LongTimeoutRuntime<R> {
 
     fn block_on<F: Future<Output = T>, T>(&mut self, _: F) -> T {
         panic!("a node never blocks on a future")
+    }
+}
+
+#[cfg(all(test, not(feature = "simulation")))]
+mod tests {
+    use openraft::impls::TokioRuntime;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_watch_channel_passes_the_tests_of_openraft() {
+        type Suite = openraft_rt::testing::Suite<LongTimeoutRuntime<TokioRuntime>>;
+        Suite::test_watch_init_value().await;
+        Suite::test_watch_overwrite_init_value().await;
+        Suite::test_watch_send_error_no_receiver().await;
+        Suite::test_watch_send_if_modified().await;
+        Suite::test_watch_wait_until_ge().await;
+        Suite::test_watch_wait_until().await;
+        Suite::test_watch_changed_marks_as_seen().await;
+        Suite::test_watch_borrow_and_update_marks_seen().await;
+        Suite::test_watch_changed_returns_immediately_when_unseen().await;
+        Suite::test_watch_changed_reports_final_value_before_close().await;
+        Suite::test_watch_multiple_borrow_then_changed().await;
+        Suite::test_watch_wait_loop_pattern().await;
+        Suite::test_watch_multiple_receivers().await;
+        Suite::test_watch_subscribe().await;
+        Suite::test_watch_send_if_different().await;
+        Suite::test_watch_send_if_greater().await;
     }
 }

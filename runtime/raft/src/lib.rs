@@ -89,6 +89,7 @@ pub mod simulated_runtime;
 pub mod snapshot;
 mod tuning;
 pub mod types;
+mod watch;
 pub mod write;
 mod write_budget;
 
