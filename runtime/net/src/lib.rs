@@ -98,7 +98,7 @@ mod trust;
 use std::sync::Arc;
 
 pub use client::{Client, PushReceiver, Receive};
-pub use connection::{BulkPermit, Connection, FrameReader, NextWrite, Sender};
+pub use connection::{BulkPermit, Connection, FrameReader, NextWrite, Sender, StagedFrame};
 pub use connection_slots::ConnectedSlaves;
 use dkc_cluster::wire::Refusal;
 pub use download::Download;

@@ -14,7 +14,7 @@ use dkc_cluster::versions::VersionRange;
 use dkc_cluster::wire::{Hello, Kind, Refusal, WIRE_VERSION};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::quality::Quality;
@@ -176,6 +176,40 @@ async fn a_connection_does_not_keep_the_memory_of_a_large_frame() {
     let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
     assert!(request(&client, &vec![7; 3 << 20]).await.unwrap().is_unique());
     assert_eq!(request(&client, b"next").await.unwrap(), "next");
+}
+
+/// The runtime's only thread waits for the other thread, so neither the writer task nor the peer runs
+/// meanwhile.
+#[tokio::test]
+async fn staged_frames_need_no_task_until_the_socket_is_full_and_keep_their_order_afterwards() {
+    const FRAMES: u64 = 2_000;
+    let authority = Authority::new();
+    let tls = authority.tls(NodeRole::Server);
+    let (listener, admit) = (bind_any(tls.clone(), 100).await, Arc::new(AdmitAll(tls.identity())));
+    let (address, (arrived, mut arrivals)) = (listener.local_address().unwrap(), mpsc::unbounded_channel());
+    tokio::spawn(listener.run(admit, move |mut connection| {
+        let arrived = arrived.clone();
+        async move {
+            while let Ok(batch) = connection.frames.next_batch().await {
+                batch.into_iter().for_each(|frame| arrived.send(frame).unwrap());
+            }
+        }
+    }));
+    let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
+    let (sender, body) = (client.sender(), |id: u64| [id as u8; 10_000]);
+    let staging = std::thread::spawn(move || {
+        let is_written = |id: &u64| {
+            let write = sender.next_write();
+            drop(sender.stage(Kind::Request, *id, GroupId(3), &body(*id)).unwrap());
+            !write.is_pending()
+        };
+        (0..FRAMES).filter(is_written).count() as u64
+    });
+    assert!((1..FRAMES).contains(&staging.join().unwrap()));
+    for id in 0..FRAMES {
+        let frame = tokio::time::timeout(LIMIT, arrivals.recv()).await.unwrap().unwrap();
+        assert!(frame.id == id && frame.body == body(id)[..], "frame {id}");
+    }
 }
 
 #[tokio::test]

@@ -8,11 +8,13 @@
 //! *Invariant:* while a large frame arrives, its receiver sends keep-alives, so that the sender does not
 //! mistake a slow link for a dead peer.
 
-use std::future::{Future, poll_fn};
+mod writer;
+
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -25,9 +27,10 @@ use dkc_cluster::wire::{
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, ReadHalf};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use writer::{Outlet, Turns, write_all_queued, write_directly};
 
 use crate::NetError;
 use crate::identity::{Peer, grants_backups};
@@ -36,14 +39,6 @@ use crate::script_sources::ScriptSources;
 use crate::stream::{Stream, peer_chain};
 use crate::tls::{Alpn, explain};
 
-/// After this many writes of one frame each, the writer no longer expects that frames will share a write.
-const LONE_FRAMES_UNTIL_IDLE: u8 = 4;
-/// With several workers, at most this many writes in a row go without an attempt to collect frames.
-const SKIPS_MAX: u8 = 16;
-/// The writer stops collecting frames after this many polls, this many empty ones in a row, or this time.
-const POLLS_MAX: usize = 16;
-const EMPTY_POLLS_MAX: usize = 4;
-const COLLECT_TIME_MAX: Duration = Duration::from_micros(300);
 /// [`Sender::ready`] waits while more bytes than this are queued. The value is large enough to keep a link
 /// busy, and small enough to allow thousands of connections.
 pub(crate) const QUEUE_SOFT_MAX_BYTES: usize = 4 * 1024 * 1024;
@@ -55,8 +50,6 @@ pub(crate) const QUEUE_MAX_BYTES: usize = 2 * FRAME_MAX_BYTES;
 const QUEUE_LARGE_MAX_BYTES: usize = QUEUE_MAX_BYTES / 2;
 /// The number of bytes allocated when the read buffer is used up. Frames share the buffer without copying.
 const READ_BYTES: usize = 64 * 1024;
-/// A large write is made in slices of this size, so that its progress shows.
-const WRITE_SLICE_BYTES: usize = 64 * 1024;
 /// The minimum free space in the buffer before a read, in bytes.
 const READ_MIN_BYTES: usize = 8 * 1024;
 /// The interval of keep-alives while a large frame arrives. It is well below the 1.75 s of silence after
@@ -94,6 +87,7 @@ struct Queue {
     tails: Vec<(usize, Bytes)>,
     /// Whether `buffer` holds more than one frame.
     has_several_frames: bool,
+    turns: Turns,
     /// The size of `tails`, and of the data that the writer task has taken but not yet written.
     unbuffered_bytes: usize,
     /// The reason why the connection was closed. Only the first reason is kept.
@@ -109,6 +103,7 @@ impl Queue {
 struct Shared {
     number: u64,
     queue: Mutex<Queue>,
+    outlet: Weak<Outlet>,
     /// Wakes the writer.
     work: Notify,
     /// Wakes senders that wait for room.
@@ -131,7 +126,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn new(wire: u8, peer_chain: Vec<CertificateDer<'static>>) -> Shared {
+    fn new(wire: u8, peer_chain: Vec<CertificateDer<'static>>, outlet: Weak<Outlet>) -> Shared {
         static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
         Shared {
             number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
@@ -139,9 +134,11 @@ impl Shared {
                 buffer: BytesMut::new(),
                 tails: Vec::new(),
                 has_several_frames: false,
+                turns: Turns::default(),
                 unbuffered_bytes: 0,
                 closed: None,
             }),
+            outlet,
             work: Notify::new(),
             space_freed: Notify::new(),
             ended: Notify::new(),
@@ -183,6 +180,25 @@ impl NextWrite {
     }
 }
 
+/// The place of a frame in the queue, which decides who starts its write.
+enum Place {
+    /// No other frame is expected to share the write.
+    Alone,
+    First,
+    /// The sender of the first frame starts the write.
+    Later,
+}
+
+/// A frame from [`Sender::stage`]. Dropping it writes the queued frames if that is possible at once, and
+/// otherwise wakes the writer task.
+pub struct StagedFrame(Arc<Shared>);
+
+impl Drop for StagedFrame {
+    fn drop(&mut self) {
+        write_directly(&self.0);
+    }
+}
+
 /// The sending half of a connection. Clones share the connection. Dropping a `Sender` does not close it.
 #[derive(Clone)]
 pub struct Sender {
@@ -213,6 +229,31 @@ impl Sender {
         group: GroupId,
         body: impl FnOnce(&mut BytesMut) -> Option<Bytes>,
     ) -> Result<(), NetError> {
+        match self.enqueue(kind, id, group, body)? {
+            Place::Alone => write_directly(&self.shared),
+            Place::First => self.shared.work.notify_one(),
+            Place::Later => {}
+        }
+        Ok(())
+    }
+
+    /// Queues a frame, which is sent when the caller drops the result. This lets a thread outside the runtime
+    /// answer while the runtime is busy, and put several answers into one socket write.
+    pub fn stage(&self, kind: Kind, id: u64, group: GroupId, body: &[u8]) -> Result<StagedFrame, NetError> {
+        self.enqueue(kind, id, group, |out| {
+            out.extend_from_slice(body);
+            None
+        })?;
+        Ok(StagedFrame(self.shared.clone()))
+    }
+
+    fn enqueue(
+        &self,
+        kind: Kind,
+        id: u64,
+        group: GroupId,
+        body: impl FnOnce(&mut BytesMut) -> Option<Bytes>,
+    ) -> Result<Place, NetError> {
         let mut queue = self.shared.queue.lock();
         if let Some(reason) = &queue.closed {
             return Err(NetError::NotSent(reason.clone()));
@@ -223,11 +264,12 @@ impl Sender {
         let was_empty = queue.buffer.is_empty();
         append_frame(self.shared.wire, &mut queue, kind, id, group, body)?;
         queue.has_several_frames = !was_empty;
-        drop(queue);
-        if was_empty {
-            self.shared.work.notify_one();
-        }
-        Ok(())
+        let is_alone = queue.turns.note_frame(was_empty, self.received_count());
+        Ok(match (is_alone, was_empty) {
+            (true, _) => Place::Alone,
+            (false, true) => Place::First,
+            (false, false) => Place::Later,
+        })
     }
 
     pub(crate) fn next_write(&self) -> NextWrite {
@@ -538,8 +580,9 @@ pub(crate) enum HelloError {
 pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
     let peer_chain = peer_chain(&stream);
     let (read, write) = tokio::io::split(stream);
-    let shared = Arc::new(Shared::new(wire, peer_chain));
-    dkc_platform::task::spawn(write_all_queued(write, shared.clone()));
+    let outlet = Arc::new(Outlet::new(write));
+    let shared = Arc::new(Shared::new(wire, peer_chain, Arc::downgrade(&outlet)));
+    dkc_platform::task::spawn(write_all_queued(outlet, shared.clone()));
     let sender = Sender { shared };
     let decoder = FrameDecoder::new(wire, FRAME_MAX_BYTES_BEFORE_HELLO);
     let reader = FrameReader {
@@ -554,208 +597,4 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
         echoed: 0,
     };
     (reader, sender)
-}
-
-async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
-    let mut taken = BytesMut::new();
-    let mut collector = FrameCollector::new(dkc_platform::blocking::worker_count());
-    loop {
-        shared.work.notified().await;
-        collector.collect(&shared).await;
-        let (tails, is_closed) = take_queued(&shared, &mut taken);
-        let bytes = taken.len() + tails.iter().map(|(_, tail)| tail.len()).sum::<usize>();
-        if let Err(error) = write_taken(&mut write, &shared, &taken, tails).await {
-            shared.close(&explain(&error));
-            return;
-        }
-        if taken.capacity() > SPARE_MAX_BYTES {
-            taken = BytesMut::new();
-        }
-        shared.queue.lock().unbuffered_bytes -= bytes;
-        shared.space_freed.notify_waiters();
-        if is_closed {
-            // The peer may be gone already.
-            let _ = write.shutdown().await;
-            return;
-        }
-    }
-}
-
-/// Lets other tasks queue their frames before a write, so that the frames share it.
-enum FrameCollector {
-    /// Yielding is cheap.
-    OneWorker { lone_frames: u8 },
-    /// Every yield wakes an idle worker, which costs about a third of a request. After each collection that
-    /// brings nothing, more writes therefore go without one.
-    SeveralWorkers { misses: u8, skips: u8 },
-}
-
-impl FrameCollector {
-    fn new(workers: usize) -> FrameCollector {
-        if workers == 1 {
-            FrameCollector::OneWorker { lone_frames: LONE_FRAMES_UNTIL_IDLE }
-        } else {
-            FrameCollector::SeveralWorkers { misses: 0, skips: 0 }
-        }
-    }
-
-    async fn collect(&mut self, shared: &Shared) {
-        match self {
-            FrameCollector::OneWorker { lone_frames } => {
-                yield_to_ready_tasks().await;
-                // A lone request does not wait for others.
-                if *lone_frames < LONE_FRAMES_UNTIL_IDLE || shared.queue.lock().has_several_frames {
-                    collect_frames(shared, tokio::task::yield_now, EMPTY_POLLS_MAX).await;
-                }
-                *lone_frames =
-                    if shared.queue.lock().has_several_frames { 0 } else { lone_frames.saturating_add(1) };
-            }
-            FrameCollector::SeveralWorkers { skips, .. } if *skips > 0 => *skips -= 1,
-            FrameCollector::SeveralWorkers { misses, skips } => {
-                let has_gained = collect_frames(shared, yield_to_ready_tasks, 1).await;
-                (*skips, *misses) = if has_gained { (0, 0) } else { (*misses, SKIPS_MAX.min(*misses + 1)) };
-            }
-        }
-    }
-}
-
-/// Yields while that brings more frames, and gives up after `empty_polls_max` empty polls in a row. Returns
-/// whether it has brought any. Each write wakes the peer, which costs more than several requests.
-async fn collect_frames<F: Future<Output = ()>>(
-    shared: &Shared,
-    yield_once: impl Fn() -> F,
-    empty_polls_max: usize,
-) -> bool {
-    let (started, mut empty_polls, mut has_gained) = (Instant::now(), 0, false);
-    for _ in 0..POLLS_MAX {
-        let bytes_before = shared.queue.lock().buffer.len();
-        yield_once().await;
-        empty_polls = if shared.queue.lock().buffer.len() == bytes_before { empty_polls + 1 } else { 0 };
-        has_gained |= empty_polls == 0;
-        if empty_polls == empty_polls_max || started.elapsed() >= COLLECT_TIME_MAX {
-            break;
-        }
-    }
-    has_gained
-}
-
-/// Moves this task to the end of the run queue. Unlike `yield_now`, it does not poll the sockets first.
-fn yield_to_ready_tasks() -> impl Future<Output = ()> {
-    let mut has_yielded = false;
-    poll_fn(move |context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-}
-
-/// Moves the queued buffer into `taken`. Returns its tails, and whether the connection is closed, so that no
-/// more can follow.
-fn take_queued(shared: &Shared, taken: &mut BytesMut) -> (Vec<(usize, Bytes)>, bool) {
-    taken.clear();
-    let mut queue = shared.queue.lock();
-    shared.writes_begun.fetch_add(1, Ordering::SeqCst);
-    std::mem::swap(&mut queue.buffer, taken);
-    queue.unbuffered_bytes += taken.len();
-    (std::mem::take(&mut queue.tails), queue.closed.is_some())
-}
-
-async fn write_taken(
-    write: &mut WriteHalf<Stream>,
-    shared: &Shared,
-    taken: &BytesMut,
-    tails: Vec<(usize, Bytes)>,
-) -> std::io::Result<()> {
-    if taken.is_empty() {
-        return Ok(());
-    }
-    let mut written = 0;
-    for (offset, tail) in tails {
-        write_in_slices(write, shared, &taken[written..offset]).await?;
-        write_in_slices(write, shared, &tail).await?;
-        dkc_platform::activity::transferred(tail.len());
-        written = offset;
-    }
-    write_in_slices(write, shared, &taken[written..]).await?;
-    dkc_platform::activity::transferred(taken.len());
-    write.flush().await
-}
-
-async fn write_in_slices(
-    write: &mut WriteHalf<Stream>,
-    shared: &Shared,
-    bytes: &[u8],
-) -> std::io::Result<()> {
-    let (slices, rest) = bytes.as_chunks::<WRITE_SLICE_BYTES>();
-    for slice in slices {
-        write.write_all(slice).await?;
-        shared.written_slices.fetch_add(1, Ordering::Relaxed);
-    }
-    write.write_all(rest).await
-}
-
-#[cfg(all(test, not(feature = "simulation")))]
-mod tests {
-    use dkc_cluster::wire::WIRE_VERSION;
-
-    use super::*;
-
-    /// Starts a task for each delay, which yields that many times and then sends a frame. Returns the number
-    /// of frames in the next write. The tests pause the clock, so `COLLECT_TIME_MAX` has no effect.
-    async fn frames_in_next_write(delays: impl IntoIterator<Item = usize>) -> usize {
-        let shared = Arc::new(Shared::new(WIRE_VERSION, Vec::new()));
-        for delay in delays {
-            let sender = Sender { shared: shared.clone() };
-            tokio::spawn(async move {
-                for _ in 0..delay {
-                    tokio::task::yield_now().await;
-                }
-                sender.send(Kind::Ping, 0, GroupId::META, &[]).unwrap();
-            });
-        }
-        collect_frames(&shared, tokio::task::yield_now, EMPTY_POLLS_MAX).await;
-        let (mut taken, decoder) = (BytesMut::new(), FrameDecoder::new(shared.wire, FRAME_MAX_BYTES));
-        take_queued(&shared, &mut taken);
-        std::iter::from_fn(|| decoder.decode(&mut taken).unwrap()).count()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn with_several_workers_a_writer_yields_rarely_unless_that_brings_frames() {
-        let sender = Sender { shared: Arc::new(Shared::new(WIRE_VERSION, Vec::new())) };
-        let mut collector = FrameCollector::new(3);
-        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        let mut yielding_writes = |writes: usize, brings_frames: bool| {
-            let yields = |_: &usize| {
-                let (mut collecting, mut has_yielded) = (pin!(collector.collect(&sender.shared)), false);
-                while collecting.as_mut().poll(&mut context).is_pending() {
-                    has_yielded = true;
-                    if brings_frames {
-                        sender.send(Kind::Ping, 0, GroupId::META, &[]).unwrap();
-                    }
-                }
-                has_yielded
-            };
-            (0..writes).filter(yields).count()
-        };
-        assert!(yielding_writes(1000, false) < 100);
-        assert!(yielding_writes(100, true) >= 100 - usize::from(SKIPS_MAX));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn frames_of_concurrent_tasks_share_a_write() {
-        assert_eq!(frames_in_next_write([0, 2, 4, 6, 8, 10]).await, 6);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_socket_write_does_not_wait_for_a_frame_that_arrives_much_later() {
-        assert_eq!(frames_in_next_write([0, 2 * EMPTY_POLLS_MAX]).await, 1);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_steady_stream_of_frames_delays_a_socket_write_only_up_to_the_poll_limit() {
-        let count = frames_in_next_write(0..3 * POLLS_MAX).await;
-        assert!(count.abs_diff(POLLS_MAX) <= 1, "{count} frames");
-    }
 }
