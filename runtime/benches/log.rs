@@ -59,8 +59,11 @@ fn shared(directory: &Path, batch: usize) -> f64 {
         for _ in 0..batch {
             turn = (turn + 1) % groups.len();
             let (sender, index) = (sender.clone(), next[turn]);
-            groups[turn]
-                .append(vec![(index, payload.clone())], Box::new(move |result| drop(sender.send(result))));
+            groups[turn].append(
+                vec![(index, payload.clone())],
+                None,
+                Box::new(move |result| drop(sender.send(result))),
+            );
             next[turn] += 1;
             // As a daemon does after a persist: nothing old is needed any more.
             if index % 4096 == 0 {

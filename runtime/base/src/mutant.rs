@@ -154,6 +154,8 @@ mutants! {
     EvaluationAheadMissesRows,
     /// A leader sends a script's reply before the script's entry is committed.
     ScriptAnsweredBeforeCommit,
+    /// The writer thread of a follower's log answers an append before it has synced the entries.
+    LogAcknowledgesBeforeSync,
     /// A batch of gets reports a key as absent because its row is not in memory.
     ColdKeyReadAsAbsent,
     /// A direct multi-get reports a key as absent if its answer is unusual or lost, and does not retry.

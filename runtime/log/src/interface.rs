@@ -8,6 +8,19 @@ use bytes::Bytes;
 /// the reason why it never will be. It normally runs on the writer thread, so it must not block.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
+/// The reply to the node that has sent an append. Dropping a staged reply must send it.
+///
+/// Once a round is durable, the writer thread stages all replies of the round before it drops any, so that
+/// they can share a socket write. It then calls the round's [`Done`] callbacks.
+pub trait Acknowledgement: Send {
+    /// Prepares the reply. The log calls it only if the append is durable.
+    fn stage(&mut self);
+}
+
+pub(crate) fn acknowledge(mut all: Vec<Box<dyn Acknowledgement>>) {
+    all.iter_mut().for_each(|acknowledgement| acknowledgement.stage());
+}
+
 /// The size limits of a log.
 #[derive(Debug, Clone)]
 pub struct LogOptions {

@@ -14,7 +14,7 @@
 //! GroupLog, one per group          queue            log-writer thread
 //!   append, save_vote,    ---->  requests of  ---->  1. write the records
 //!   truncate_from, purge_to      all groups          2. fdatasync
-//!      |                                             3. call each `Done`, in order
+//!      |                                             3. acknowledge, call each `Done`
 //!      v                                                  |
 //!   recent payloads in memory                             v
 //!      ^                                      segments:  7.seg  8.seg  9.seg (newest)
@@ -27,7 +27,8 @@
 //! # Invariants
 //!
 //! - *D1, D7:* the [`Done`] callback of an append, a vote, a truncation, a purge or a drop reports success
-//!   only after an `fdatasync` that covers the request. These calls happen in the order of submission.
+//!   only after an `fdatasync` that covers the request. These calls happen in the order of submission. An
+//!   [`Acknowledgement`] waits for that `fdatasync` too.
 //! - *D2:* on a full disk all requests wait until there is space, and [`SharedLog::trouble`] returns the
 //!   reason. A failed `fdatasync` of records ends the process and is never retried.
 //! - *D3:* the log opens only if its damage, if any, can be explained by a torn last round, which was never
@@ -54,7 +55,7 @@ mod sync_times;
 #[cfg(not(feature = "simulation"))]
 pub use disk::*;
 pub use error::LogError;
-pub use interface::{Done, GroupState, LogOptions, LogUsage};
+pub use interface::{Acknowledgement, Done, GroupState, LogOptions, LogUsage};
 #[cfg(feature = "simulation")]
 pub use simulated::*;
 pub use sync_times::{SyncStats, SyncTimes};

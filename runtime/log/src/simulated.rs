@@ -16,7 +16,8 @@ use dkc_platform::simulation::{Mutant, task, world};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{Done, GroupState, LogError, LogOptions, LogUsage, SyncTimes};
+use crate::interface::acknowledge;
+use crate::{Acknowledgement, Done, GroupState, LogError, LogOptions, LogUsage, SyncTimes};
 
 /// A handle to the simulated log of one server.
 #[derive(Clone)]
@@ -53,6 +54,7 @@ struct State {
 struct Request {
     group: GroupId,
     records: Vec<Record>,
+    acknowledgement: Option<Box<dyn Acknowledgement>>,
     done: Option<Done>,
 }
 
@@ -131,11 +133,12 @@ async fn run_writer(open: Arc<OpenSimulatedLog>) {
             open.work.notified().await;
             continue;
         }
-        let mut dones = Vec::new();
+        let (mut acknowledgements, mut dones) = (Vec::new(), Vec::new());
         let count = {
             let mut disk = open.disk.lock();
-            for Request { group, records, done } in requests {
+            for Request { group, records, acknowledgement, done } in requests {
                 disk.log.written.extend(records.into_iter().map(|record| (group, record)));
+                acknowledgements.extend(acknowledgement);
                 dones.extend(done);
             }
             // As in the real log, commit positions follow the entries. A position must not survive a crash
@@ -151,16 +154,26 @@ async fn run_writer(open: Arc<OpenSimulatedLog>) {
         drop(running);
         open.disk.lock().log.sync(count);
         open.state.lock().rounds += 1;
+        acknowledge(acknowledgements);
         dones.into_iter().for_each(|done| done(Ok(())));
     }
 }
 
 impl OpenSimulatedLog {
-    fn enqueue(&self, group: GroupId, records: Vec<Record>, done: Done) {
+    fn enqueue(
+        &self,
+        group: GroupId,
+        records: Vec<Record>,
+        mut acknowledgement: Option<Box<dyn Acknowledgement>>,
+        done: Done,
+    ) {
         if !self.process.is_alive() {
             return;
         }
         let is_entry = matches!(records.first(), Some(Record::Entry(..)));
+        if Mutant::LogAcknowledgesBeforeSync.is_active() {
+            acknowledge(Vec::from_iter(acknowledgement.take()));
+        }
         let is_early = is_entry && Mutant::AckBeforeFsync.is_active();
         if matches!(records.first(), Some(Record::Vote(_))) && Mutant::VoteNotPersisted.is_active() {
             return done(Ok(()));
@@ -178,13 +191,13 @@ impl OpenSimulatedLog {
         } else {
             Some(done)
         };
-        state.queue.push(Request { group, records, done });
+        state.queue.push(Request { group, records, acknowledgement, done });
         self.work.notify_one();
     }
 
     fn change(&self, group: GroupId, record: Record, done: Done) {
         self.state.lock().groups.entry(group).or_default().take(record.clone());
-        self.enqueue(group, vec![record], done);
+        self.enqueue(group, vec![record], None, done);
     }
 }
 
@@ -195,7 +208,12 @@ impl GroupLog {
 
     pub async fn room(&self) {}
 
-    pub fn append(&self, entries: Vec<(u64, Bytes)>, done: Done) {
+    pub fn append(
+        &self,
+        entries: Vec<(u64, Bytes)>,
+        acknowledgement: Option<Box<dyn Acknowledgement>>,
+        done: Done,
+    ) {
         let records: Vec<Record> =
             entries.into_iter().map(|(index, payload)| Record::Entry(index, payload)).collect();
         let accepted = {
@@ -204,7 +222,7 @@ impl GroupLog {
             append(state.groups.entry(self.group).or_default(), &records)
         };
         match accepted {
-            Ok(()) => self.open.enqueue(self.group, records, done),
+            Ok(()) => self.open.enqueue(self.group, records, acknowledgement, done),
             Err(reason) => done(Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
                 format!("group {}: {reason}", self.group),

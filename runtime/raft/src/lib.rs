@@ -99,6 +99,7 @@ pub use machine::skipped::SkippedEntries;
 pub use machine::{Machine, TabletBounds};
 pub use read::QueuedRead;
 pub use repair::stopped::RepairError;
+pub use replication::acknowledgements::ReplyAddress;
 pub use replication::peer_set::{PeerSet, patience};
 pub use replication::transport::Transport;
 pub use respond::ReplySender;

@@ -26,7 +26,7 @@ use group::{RecordIndex, Tail};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use segment::{SegmentFile, SegmentPool};
 
-use crate::{Done, GroupState, LogError, LogOptions, LogUsage, SyncTimes};
+use crate::{Acknowledgement, Done, GroupState, LogError, LogOptions, LogUsage, SyncTimes};
 
 /// The most entries that a read looks up at a time.
 const READ_STEP_ENTRIES: usize = if cfg!(test) { 3 } else { 1024 };
@@ -97,7 +97,7 @@ struct Request {
 }
 
 enum Submission {
-    Append { entries: Vec<(u64, Bytes)>, truncations: u64 },
+    Append { entries: Vec<(u64, Bytes)>, truncations: u64, acknowledgement: Option<Box<dyn Acknowledgement>> },
     Vote(Bytes),
     Truncate(u64),
     Purge(u64, Bytes),
@@ -231,7 +231,12 @@ impl GroupLog {
 
     /// Queues entries and returns at once. The entries are readable immediately, and `done` is called when
     /// they are durable. Their indexes must continue the group's log without a gap.
-    pub fn append(&self, entries: Vec<(u64, Bytes)>, done: Done) {
+    pub fn append(
+        &self,
+        entries: Vec<(u64, Bytes)>,
+        acknowledgement: Option<Box<dyn Acknowledgement>>,
+        done: Done,
+    ) {
         let mut tail = self.tail.lock();
         let is_too_large = entries.iter().any(|(_, payload)| payload.len() > PAYLOAD_MAX_BYTES);
         let accepted = if is_too_large {
@@ -242,7 +247,7 @@ impl GroupLog {
         match accepted {
             Ok(()) => {
                 let truncations = tail.truncations;
-                self.enqueue(tail, Submission::Append { entries, truncations }, done);
+                self.enqueue(tail, Submission::Append { entries, truncations, acknowledgement }, done);
             }
             Err(reason) => {
                 drop(tail);

@@ -30,7 +30,7 @@ fn durably(enqueue: impl FnOnce(Done)) -> io::Result<()> {
 
 fn append(log: &GroupLog, from: u64, payloads: &[&str]) {
     let entries = payloads.iter().zip(from..).map(|(payload, index)| (index, bytes(payload))).collect();
-    durably(|done| log.append(entries, done)).unwrap();
+    durably(|done| log.append(entries, None, done)).unwrap();
 }
 
 fn texts(log: &GroupLog, range: Range<u64>) -> Vec<(u64, String)> {
@@ -39,6 +39,50 @@ fn texts(log: &GroupLog, range: Range<u64>) -> Vec<(u64, String)> {
         .into_iter()
         .map(|(index, payload)| (index, String::from_utf8(payload.to_vec()).unwrap()))
         .collect()
+}
+
+/// Reports its steps, each with the end of the synced records at that time.
+struct Reporter(SharedLog, mpsc::Sender<(&'static str, u64)>);
+
+impl Reporter {
+    fn report(&self, step: &'static str) {
+        self.1.send((step, self.0.synced_end().0)).unwrap();
+    }
+}
+
+impl Acknowledgement for Reporter {
+    fn stage(&mut self) {
+        self.report("staged");
+    }
+}
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        self.report("sent");
+    }
+}
+
+#[test]
+fn the_acknowledgements_of_a_round_are_sent_together_after_its_sync() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = SharedLog::open(directory.path(), SMALL).unwrap();
+    let ((resume, resumed), (stalled, has_stalled)) = (mpsc::channel::<()>(), mpsc::channel());
+    let stall = move |_| {
+        stalled.send(()).unwrap();
+        let _ = resumed.recv();
+    };
+    log.group(GroupId(1)).save_vote(bytes("vote"), Box::new(stall));
+    has_stalled.recv().unwrap();
+    let ((steps, reported), before) = (mpsc::channel(), log.synced_end().0);
+    for group in [1, 2] {
+        let (reporter, steps) = (Box::new(Reporter(log.clone(), steps.clone())), steps.clone());
+        let done = Box::new(move |_| steps.send(("done", u64::MAX)).unwrap());
+        log.group(GroupId(group)).append(vec![(1, bytes("a"))], Some(reporter), done);
+    }
+    drop((resume, steps));
+    let (steps, ends): (Vec<_>, Vec<_>) = reported.into_iter().unzip();
+    assert_eq!(steps, ["staged", "staged", "sent", "sent", "done", "done"]);
+    assert!(ends.iter().all(|end| *end > before));
 }
 
 #[test]
@@ -102,7 +146,7 @@ fn a_reader_sees_a_consistent_view_during_truncations_and_purges() {
     let mut next = 1;
     for round in 1..=ROUNDS {
         let entries = (next..next + 20).map(|index| (index, round.to_le_bytes().repeat(20).into())).collect();
-        durably(|done| group.append(entries, done)).unwrap();
+        durably(|done| group.append(entries, None, done)).unwrap();
         match round {
             ROUNDS => {}
             _ if round % 8 == 0 => {
@@ -195,7 +239,7 @@ fn play(log: &GroupLog, model: &mut Model, step: LogStep, dones: &mpsc::Sender<i
                 .map(|(length, index)| (index, payload(index, *length)))
                 .collect();
             model.entries.extend(entries.clone());
-            log.append(entries, done);
+            log.append(entries, None, done);
         }
         LogStep::Truncate { entries, .. } => {
             let from = model.next().saturating_sub(entries);
@@ -322,7 +366,7 @@ fn an_append_that_leaves_a_gap_is_refused_and_changes_nothing() {
     append(&group, 1, &["a"]);
     let check = |indexes: &[u64], want: &str| {
         let entries = indexes.iter().map(|index| (*index, bytes("x"))).collect();
-        let error = durably(|done| group.append(entries, done)).unwrap_err();
+        let error = durably(|done| group.append(entries, None, done)).unwrap_err();
         assert_eq!(error.to_string(), want);
     };
     check(&[3], "group 3: entry 3 does not follow: 2 is next");
@@ -386,7 +430,7 @@ fn only_one_process_can_open_the_log() {
     assert_refused(directory.path(), "is in use by another process");
     let group = log.group(GroupId(1));
     log.close();
-    let error = durably(|done| group.append(vec![(1, bytes("a"))], done)).unwrap_err();
+    let error = durably(|done| group.append(vec![(1, bytes("a"))], None, done)).unwrap_err();
     assert_eq!(error.to_string(), "the Raft log is closed");
 }
 
@@ -545,7 +589,7 @@ fn child_process_to_kill() {
         for group in &groups {
             let (sender, number) = (sender.clone(), group.group());
             let done: Done = Box::new(move |result| drop(sender.send((number, index, result))));
-            group.append(vec![(index, payload(index, 200))], done);
+            group.append(vec![(index, payload(index, 200))], None, done);
         }
         if index % 7 == 0 {
             groups[2].purge_to(index - 3, bytes("marker"), Box::new(|_| ()));
@@ -610,7 +654,7 @@ fn fill(log: &SharedLog, entries: u64) -> mpsc::Receiver<(u64, io::Result<()>)> 
     for index in 1..=entries {
         let sender = sender.clone();
         let done: Done = Box::new(move |result| drop(sender.send((index, result))));
-        group.append(vec![(index, payload(index, 4096))], done);
+        group.append(vec![(index, payload(index, 4096))], None, done);
     }
     wait_for("the disk is full", || log.trouble().is_some());
     receiver
@@ -663,7 +707,7 @@ fn backpressure_waits_until_queued_writes_reach_the_disk() {
     let group = log.group(GroupId(1));
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     for index in 1..50 {
-        group.append(vec![(index, bytes("x"))], Box::new(|result| result.unwrap()));
+        group.append(vec![(index, bytes("x"))], None, Box::new(|result| result.unwrap()));
         runtime.block_on(group.room());
     }
     assert_eq!(group.state().last_index, Some(49));
@@ -675,7 +719,7 @@ fn entries_that_bypass_the_write_buffer_survive_reopening_beside_small_ones() {
     let lengths = [3, writer::BUFFER_BYTES + 1, 5, writer::BUFFER_BYTES + 8, writer::BUFFER_BYTES + 3];
     let entries: Vec<_> = (1..).zip(lengths).map(|(index, length)| (index, payload(index, length))).collect();
     let log = SharedLog::open(directory.path(), options.clone()).unwrap();
-    durably(|done| log.group(GroupId(3)).append(entries.clone(), done)).unwrap();
+    durably(|done| log.group(GroupId(3)).append(entries.clone(), None, done)).unwrap();
     log.close();
     let log = SharedLog::open(directory.path(), options).unwrap();
     assert!(log.group(GroupId(3)).read(0..9).unwrap() == entries);

@@ -25,6 +25,7 @@ use super::group::RecordPosition;
 use super::segment::SegmentFile;
 use super::{LiveSegment, Request, Shared, Submission, closed_error, format, pack_position};
 use crate::Done;
+use crate::interface::acknowledge;
 
 /// The newest unwritten commit position of each group.
 type CommitPositions = Vec<(GroupId, Bytes)>;
@@ -142,11 +143,13 @@ impl Writer {
     fn do_round(&mut self, requests: Vec<Request>, committed: CommitPositions) -> Result<(), LogClosedError> {
         let (mut written, mut result) = (Vec::with_capacity(requests.len()), Ok(()));
         let mut dones: Vec<Done> = Vec::with_capacity(requests.len());
-        for Request { group, tail, operation, done } in requests {
+        let mut acknowledgements = Vec::new();
+        for Request { group, tail, mut operation, done } in requests {
             dones.push(done);
-            if let Submission::Append { entries, truncations } = &operation
+            if let Submission::Append { entries, truncations, acknowledgement } = &mut operation
                 && let Some((index, _)) = entries.last()
             {
+                acknowledgements.extend(acknowledgement.take());
                 written.push((tail, *truncations, *index));
             }
             result = result.and_then(|()| self.put_request(group, operation));
@@ -157,6 +160,7 @@ impl Writer {
             return result;
         }
         self.shared.rounds.fetch_add(1, Ordering::Relaxed);
+        acknowledge(acknowledgements);
         dones.into_iter().for_each(|done| done(Ok(())));
         for (tail, truncations, index) in written {
             tail.lock().written(truncations, index, self.shared.options.group_cache_bytes);

@@ -246,7 +246,7 @@ mod tests {
         let entries: Vec<Entry> = (0..).zip(payloads).map(entry).collect();
         let (sender, receiver) = mpsc::channel();
         let encoded = entries.iter().map(|entry| (entry.log_id.index, encode_entry(entry))).collect();
-        log.group(TABLET.group()).append(encoded, Box::new(move |done| drop(sender.send(done))));
+        log.group(TABLET.group()).append(encoded, None, Box::new(move |done| drop(sender.send(done))));
         receiver.recv().unwrap().unwrap();
     }
 
@@ -364,7 +364,7 @@ mod tests {
         let (sender, receiver) = mpsc::channel();
         let entry = Entry { log_id: log_id(3, 5), payload: set("a") };
         let group = log.group(TABLET.group());
-        group.append(vec![(5, encode_entry(&entry))], Box::new(move |done| drop(sender.send(done))));
+        group.append(vec![(5, encode_entry(&entry))], None, Box::new(move |done| drop(sender.send(done))));
         receiver.recv().unwrap().unwrap();
         let failed = replay_tablet(&machine(&store), TABLET, group, |_| false);
         assert!(matches!(failed, Err(SalvageError::Gap { index: 0, .. })));

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
+use super::acknowledgements::OpenAppends;
 use super::log_growth::LogGrowth;
 use super::read_ahead::ReadAhead;
 
@@ -23,6 +24,7 @@ pub struct LogEnds {
     pub(crate) growth: LogGrowth,
     /// Limits how much of the committed part is in memory before it is applied.
     pub(crate) read_ahead: ReadAhead,
+    pub(crate) open_appends: OpenAppends,
 }
 
 impl LogEnds {

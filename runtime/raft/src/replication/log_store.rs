@@ -161,7 +161,9 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
+        let mut last = None;
         let encode = |entry: Entry| {
+            last = Some(entry.log_id);
             if codec::payload_bytes(&entry) > LARGE_FRAME_BYTES {
                 self.1.note_large_entry(entry.log_id.index);
                 leave_runtime();
@@ -171,10 +173,10 @@ impl RaftLogStorage<Types> for LogStore {
         let entries: Vec<_> = entries.into_iter().map(encode).collect();
         self.1.growth.note_append(entries.len(), entries.iter().map(|(_, bytes)| bytes.len()).sum());
         self.0.room().await;
-        let end = entries.last().map(|(index, _)| index + 1);
-        self.0.append(entries, Box::new(move |result| callback.io_completed(result)));
-        if let Some(end) = end {
-            self.1.set_appended(end);
+        let acknowledgement = last.and_then(|last| self.1.open_appends.acknowledgement(self.1.term(), last));
+        self.0.append(entries, acknowledgement, Box::new(move |result| callback.io_completed(result)));
+        if let Some(last) = last {
+            self.1.set_appended(last.index + 1);
         }
         Ok(())
     }

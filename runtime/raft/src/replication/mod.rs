@@ -1,5 +1,6 @@
 //! Stores log entries and sends them to the other replicas.
 
+pub(crate) mod acknowledgements;
 pub(crate) mod catch_up;
 pub(crate) mod log_ends;
 pub(crate) mod log_growth;

@@ -38,9 +38,9 @@ use dkc_net::certificates::{Certificates, chain_until_s};
 use dkc_net::{Alpn, ConnectedSlaves, Connection, LargeFrames, Peer, Sender, refusal_words};
 use dkc_platform::concurrent::join_all;
 use dkc_platform::retry::Retry;
-use dkc_raft::Group;
 use dkc_raft::inbound::{messages, snapshots};
 use dkc_raft::replication::witnesses;
+use dkc_raft::{Group, ReplyAddress};
 use following_reads::FollowingReads;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -394,8 +394,10 @@ async fn handle_raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     let Some(group) = group else { return };
     let accepts =
         messages::AcceptPolicy { data: !port.disk.is_short(), leadership: port.leadership.is_willing() };
-    match messages::answer(&group, frame.kind, frame.body, accepts).await {
-        Ok(body) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
+    let address = ReplyAddress { sender: sender.clone(), id: frame.id, group: frame.group };
+    match messages::answer(&group, frame.kind, frame.body, accepts, Some(address)).await {
+        Ok(Some(body)) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
+        Ok(None) => {}
         // Send no reply, so the sender runs into its own timeout. Log nothing either, because a lack of space
         // is logged when it begins and waking from hibernation is normal.
         Err(messages::ReceiveError::ShortOfSpace | messages::ReceiveError::Hibernated) => {}

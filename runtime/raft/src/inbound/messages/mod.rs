@@ -14,6 +14,7 @@ use openraft::raft::{TransferLeaderError, VoteResponse};
 
 use crate::codec;
 use crate::group::Group;
+use crate::replication::acknowledgements::ReplyAddress;
 use crate::types::{Entry, LogId, Types, Vote};
 
 /// The data that a node which is short of disk space accepts along with the first entry of a new leader.
@@ -55,21 +56,24 @@ pub fn is_raft_message(kind: Kind) -> bool {
 /// Wakes the group, passes a message to it and returns the body of the reply. The first poll of the future
 /// puts the message into the Raft task's queue, which preserves the order. Only a vote request may be queued
 /// later, because it can wait for this node's promise to a leader to expire.
+///
+/// Returns `None` if the log's writer thread has already sent the reply to `address`.
 pub async fn answer(
     group: &Group,
     kind: Kind,
     body: Bytes,
     accepts: AcceptPolicy,
-) -> Result<Bytes, ReceiveError> {
+    address: Option<ReplyAddress>,
+) -> Result<Option<Bytes>, ReceiveError> {
     let was_hibernating = group.hibernation.hibernating_under().is_some();
     if was_hibernating {
         group.election.timer.delay_campaign(Duration::from_millis(group.raft.config().heartbeat_interval));
     }
     group.hibernation.wake();
     match kind {
-        Kind::RaftAppend => handle_append(group, body, accepts).await,
-        Kind::RaftVote => handle_vote(group, body, was_hibernating).await,
-        Kind::RaftTransfer => handle_transfer(group, body, accepts).await,
+        Kind::RaftAppend => handle_append(group, body, accepts, address).await,
+        Kind::RaftVote => handle_vote(group, body, was_hibernating).await.map(Some),
+        Kind::RaftTransfer => handle_transfer(group, body, accepts).await.map(Some),
         other => Err(ReceiveError::Stopped(format!("not a message for a group: {other:?}"))),
     }
 }
@@ -77,7 +81,12 @@ pub async fn answer(
 /// Handles an append request. A node that is short of disk space accepts no data and applies nothing. It
 /// still acknowledges heartbeats, and the blank first entry of a new leader together with a few writes that
 /// were under way. A cluster whose disks are all full can therefore be read after an election too.
-async fn handle_append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
+async fn handle_append(
+    group: &Group,
+    body: Bytes,
+    accepts: AcceptPolicy,
+    address: Option<ReplyAddress>,
+) -> Result<Option<Bytes>, ReceiveError> {
     let mut request = codec::decode_append(body)?;
     // A leader vouches only for commits up to its own term. With a later term's commit from a deposed
     // leader, this node would apply entries that were overwritten.
@@ -101,8 +110,11 @@ async fn handle_append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Res
         }
         request.leader_commit = None;
     }
+    let last = request.entries.last().map(|entry| entry.log_id);
+    let open =
+        last.zip(address).and_then(|(last, address)| group.log_ends.open_appends.add(term, last, address));
     let answer = group.raft.append_entries(request).await.map_err(stopped_error)?;
-    Ok(codec::encode_append_answer(&answer))
+    Ok((!open.is_some_and(|open| open.is_answered())).then(|| codec::encode_append_answer(&answer)))
 }
 
 /// Handles a vote or pre-vote request.

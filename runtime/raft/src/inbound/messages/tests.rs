@@ -67,8 +67,9 @@ impl Follower {
             |(index, term): (u64, &u64)| Entry { log_id: log_id(*term, index), payload: Payload::Blank };
         let entries = (0..).zip(terms).map(entry).collect();
         let request = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit };
-        let reply = answer(&self.group, Kind::RaftAppend, codec::encode_append(&request), ACCEPTS_ALL).await;
-        let answer = codec::decode_append_result(reply.unwrap(), codec::AppendedRange::of(&request));
+        let reply =
+            answer(&self.group, Kind::RaftAppend, codec::encode_append(&request), ACCEPTS_ALL, None).await;
+        let answer = codec::decode_append_result(reply.unwrap().unwrap(), codec::AppendedRange::of(&request));
         assert!(matches!(answer, Ok(Ok(_))));
     }
 
@@ -93,7 +94,7 @@ impl Follower {
         let leadership_transfer_from = leadership_transfer.then_some(vote);
         let request = VoteRequest { vote, last_log_id: None, leadership_transfer_from };
         let body = codec::encode_vote_request(&request, false);
-        let reply = answer(&self.group, Kind::RaftVote, body, ACCEPTS_ALL).await.unwrap();
+        let reply = answer(&self.group, Kind::RaftVote, body, ACCEPTS_ALL, None).await.unwrap().unwrap();
         codec::decode_vote_answer(reply).unwrap().vote_granted
     }
 }
@@ -125,7 +126,7 @@ async fn a_full_disk_still_accepts_the_entries_that_a_new_leader_must_commit_to_
             leader_commit: None,
         };
         let short = AcceptPolicy { data: false, leadership: false };
-        answer(&follower.group, Kind::RaftAppend, codec::encode_append(&request), short).await.is_ok()
+        answer(&follower.group, Kind::RaftAppend, codec::encode_append(&request), short, None).await.is_ok()
     };
     assert!(!accepts(1, 100).await);
     assert!(!accepts(2, IN_FLIGHT_MAX_BYTES + 1).await);

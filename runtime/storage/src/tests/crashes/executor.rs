@@ -244,7 +244,7 @@ fn change_log(log: &SharedLog, group: u16, change: LogChange, is_awaited: bool) 
     });
     match change {
         LogChange::Append { first, payloads } => {
-            log.append((first..).zip(payloads.iter().map(|it| it.bytes())).collect(), done);
+            log.append((first..).zip(payloads.iter().map(|it| it.bytes())).collect(), None, done);
         }
         LogChange::Vote(vote) => log.save_vote(vote.bytes(), done),
         LogChange::Committed(committed) => return log.save_committed(committed.bytes()),
