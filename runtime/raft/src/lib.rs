@@ -57,7 +57,7 @@
 //! # Where to start reading
 //!
 //! 1. [`group`] defines the handle that the server holds. Other modules add methods to it.
-//! 2. `write/propose.rs` turns queued writes into log entries and answers them.
+//! 2. `write/propose/` turns queued writes into log entries and answers them.
 //! 3. [`machine`] applies committed entries and gives readers a consistent state.
 //! 4. [`read`](mod@read) explains why reads are linearizable without a log entry.
 //! 5. [`inbound::messages`] has the checks that run before openraft sees a message.
