@@ -156,6 +156,10 @@ mutants! {
     ScriptAnsweredBeforeCommit,
     /// The writer thread of a follower's log answers an append before it has synced the entries.
     LogAcknowledgesBeforeSync,
+    /// A leader proposes a chained frame although the frame before it has failed.
+    ChainIgnoresFailure,
+    /// A router repeats a chained frame while the frame before it is still being repeated.
+    ChainRetriedEarly,
     /// A batch of gets reports a key as absent because its row is not in memory.
     ColdKeyReadAsAbsent,
     /// A direct multi-get reports a key as absent if its answer is unusual or lost, and does not retry.

@@ -48,7 +48,7 @@
 //! - (L1) The leader confirms that it still leads after it has read the rows. With `read=lease` it checks
 //!   its lease, and a restarted server keeps the promise on which that lease depends.
 //! - (O1) The writes of a run (pipelined commands that depend on each other) share one entry and keep their
-//!   order.
+//!   order. A frame of a [`chain`] is appended only after the previous frame has been applied.
 //! - (R1) All replicas apply the same entries. A replica stops at an entry that it cannot apply, and skips it
 //!   only after the group has committed that decision.
 //! - (S1) The effects of a script are applied to the state on which the leader evaluated it, or not at all.
@@ -66,6 +66,7 @@
 
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no files"))]
 
+pub mod chain;
 pub mod codec;
 pub mod election;
 pub mod group;

@@ -17,6 +17,8 @@ use dkc_platform::activity::refused;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::chain::{ChainLink, FrameEnd, Predecessor, Stage};
+
 /// The limit on the value bytes in the answers to one run, so that they fit into one frame. An answer that
 /// would exceed it is replaced by `Unknown`.
 const RUN_ANSWERS_MAX_BYTES: usize = FRAME_MAX_BYTES - 8 * 1024 * 1024;
@@ -136,11 +138,12 @@ pub struct ReplySender {
     accepts_no_entry: bool,
     /// See [`ReplySender::after_answer`].
     follow_up: Option<Box<dyn FnOnce(bool) + Send + Sync>>,
+    link: Option<Box<ChainLink>>,
 }
 
 impl ReplySender {
     fn to(destination: Destination) -> ReplySender {
-        ReplySender { destination: Some(destination), accepts_no_entry: false, follow_up: None }
+        ReplySender { destination: Some(destination), accepts_no_entry: false, follow_up: None, link: None }
     }
 
     /// Sets whether a write without effect may be answered without a log entry. That needs a sender that
@@ -153,6 +156,21 @@ impl ReplySender {
     /// Sets the work to do after the answer is sent. Its argument says whether that was a reply.
     pub fn after_answer(&mut self, work: impl FnOnce(bool) + Send + Sync + 'static) {
         self.follow_up = Some(Box::new(work));
+    }
+
+    /// Sets the place of the write in a chain of frames.
+    pub fn join_chain(&mut self, link: ChainLink) {
+        self.link = Some(Box::new(link));
+    }
+
+    /// Returns the stage of the frame that the write must follow, or `Succeeded` if there is none.
+    pub(crate) fn predecessor_stage(&self) -> Stage {
+        let predecessor = self.link.as_ref().and_then(|link| link.predecessor.as_ref());
+        predecessor.map_or(Stage::Succeeded, Predecessor::stage)
+    }
+
+    pub(crate) fn frame_end(&self) -> Option<&FrameEnd> {
+        self.link.as_ref()?.end.as_ref()
     }
 
     pub(crate) fn accepts_no_entry(&self) -> bool {
@@ -228,7 +246,7 @@ impl ReplySender {
 
     /// Creates a responder that discards the answer.
     pub fn nobody() -> ReplySender {
-        ReplySender { destination: None, accepts_no_entry: false, follow_up: None }
+        ReplySender { destination: None, accepts_no_entry: false, follow_up: None, link: None }
     }
 
     /// Waits until the connection has room and it is this sender's turn to send bulk data. Returns `None` if

@@ -6,15 +6,24 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::mutant::Mutant;
-use dkc_cluster::wire::{AfterWrite, Frame, Kind, WIRE_VERSION_WITNESSES, Witnessed, WriteId};
+use dkc_cluster::wire::{Frame, Kind, WIRE_VERSION_WITNESSES, Witnessed, WriteId};
 use dkc_kv::operation::Act;
 use dkc_kv::{Command, Read};
 use dkc_net::{Client, ExtensionLimits, NetError, Receive};
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
+use crate::relay;
 use crate::routes::{Route, View};
 use crate::witnesses::Round;
+
+/// Returns the presumed leader if it is connected and is not silent. If the link to
+/// it is unused so far, this starts a connection attempt.
+pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
+    let leader = route.state.leader();
+    let link = view.use_link(leader).filter(|link| !relay::is_wanted(link))?;
+    Some((leader, link.current().ok()?))
+}
 
 /// A read on its way to the leader of its tablet.
 pub(super) struct LeaderRead<'a> {
@@ -39,7 +48,7 @@ impl LeaderRead<'_> {
         let LeaderRead { client, kind, until, route, after, .. } = self;
         let outer = if after.is_some() { Kind::AfterWrite } else { kind };
         client.submit_held(outer, route.place.tablet.group(), until, receiver, |receiver, out| {
-            after.into_iter().for_each(|write| AfterWrite::encode_head(write, kind, out));
+            after.into_iter().for_each(|write| write.encode_head(kind, out));
             encode(receiver, out);
         });
     }

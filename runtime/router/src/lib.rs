@@ -41,7 +41,7 @@
 //! 2. `in_flight/mod.rs` follows one command through its attempts, and decides when to retry.
 //! 3. `routes.rs` maps a key to its tablet and to the links to its servers.
 //! 4. `session.rs` assigns the sequence numbers that make retries safe.
-//! 5. `in_flight/run.rs` extends the retry logic to ordered commands.
+//! 5. `in_flight/run.rs` extends the retry logic to ordered commands, and `chain.rs` to runs that overlap.
 //! 6. `watch.rs` keeps a slave's ring map up to date.
 //! 7. `partner.rs` sends the commands to another cluster after a standby was promoted.
 //! 8. `names.rs` and `in_flight/moved.rs` follow a namespace that has changed its layout.
@@ -49,6 +49,7 @@
 
 mod batch;
 mod cached_reads;
+mod chain;
 mod continuity;
 mod error;
 mod in_flight;
@@ -100,6 +101,7 @@ use std::time::Duration;
 use batch::ReplyBatch;
 pub use batch::{AdmitValue, Outcome};
 pub use cached_reads::CachedReads;
+pub use chain::ChainedRun;
 use continuity::ConnectedPeriod;
 use dkc_base::ids::{MemberNo, NodeId, RingVersion, TabletId};
 use dkc_base::mutant::Mutant;
@@ -398,7 +400,9 @@ impl Router {
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
         let batch = ReplyBatch::new(commands.len(), admit);
         self.count_commands(commands.iter());
-        InFlightCommand::begin_run(&self.current(), commands, &batch);
+        InFlightCommand::new_run(&self.current(), commands, &batch)
+            .into_iter()
+            .for_each(InFlightCommand::send);
         batch::all_done(batch)
     }
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::batch::{ReplyBatch, all_done};
 use crate::in_flight::FIRST_ATTEMPT_TIMEOUT;
 use crate::leader_read::LeaderRead;
-use crate::read_batch::leader_of;
+use crate::leader_read::leader_of;
 use crate::session::TabletState;
 use crate::{AdmitValue, Outcome, RouteError, Router, Shared};
 

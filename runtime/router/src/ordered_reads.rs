@@ -18,7 +18,8 @@ use tokio::time::Instant;
 
 use crate::batch::{ReplyBatch, all_done};
 use crate::in_flight::{FollowingReads, InFlightCommand, OrderedReads};
-use crate::read_batch::{leader_of, may_batch};
+use crate::leader_read::leader_of;
+use crate::read_batch::may_batch;
 use crate::routes::View;
 use crate::{AdmitValue, Call, Outcome, RouteError, Router, Shared};
 

@@ -6,7 +6,7 @@ use dkc_base::ids::TabletId;
 use dkc_cluster::ring::RingMap;
 use dkc_kv::Key;
 
-use crate::read_batch::leader_of;
+use crate::leader_read::leader_of;
 use crate::routes::View;
 
 /// The ring map at one moment. It is only a hint: a run keeps its order even if its keys have moved.

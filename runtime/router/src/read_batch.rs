@@ -16,10 +16,10 @@ use tokio::time::Instant;
 
 use crate::batch::ReplyBatch;
 use crate::in_flight::{FIRST_ATTEMPT_TIMEOUT, InFlightCommand};
-use crate::leader_read::{LeaderRead, is_simple_read};
+use crate::leader_read::{LeaderRead, is_simple_read, leader_of};
 use crate::routes::{Route, View};
 use crate::session::TabletState;
-use crate::{Call, RouteError, Shared, Why, relay};
+use crate::{Call, RouteError, Shared, Why};
 
 /// A call and its index among the calls that were started together.
 pub(super) type IndexedCall = (usize, Call);
@@ -98,14 +98,6 @@ pub(super) fn send(
 pub(super) fn may_batch(call: &Call) -> bool {
     let is_read = matches!(call.command, Command::Read(_)) && !spans_slots(&call.command);
     is_read && call.reply_is_bounded && call.tablet.is_none() && call.staleness_max_ms.is_none()
-}
-
-/// Returns the presumed leader if it is connected and is not silent. If the link to
-/// it is unused so far, this starts a connection attempt.
-pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
-    let leader = route.state.leader();
-    let link = view.use_link(leader).filter(|link| !relay::is_wanted(link))?;
-    Some((leader, link.current().ok()?))
 }
 
 impl ReadsInFlight {

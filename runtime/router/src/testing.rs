@@ -2,8 +2,8 @@
 //! connections, but no Raft.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -14,9 +14,10 @@ use dkc_cluster::ring::{
     ActionProgress, MemberAction, Node, RingMap, ServiceState, TabletPlace, tablet_ranges,
 };
 use dkc_cluster::wire::{
-    AfterWrite, Answer, CertifyOutcome, Frame, Hello, Kind, Progress, ReadAny, Reads, Refusal, Relay,
-    Request, Run, decode_ring_watch, encode_answers, encode_invalidate,
+    AfterWrite, Answer, CertifyOutcome, Chained, Frame, Hello, Kind, Progress, ReadAny, Reads, Refusal,
+    Relay, Request, Run, WriteId, decode_ring_watch, encode_answers, encode_invalidate,
 };
+use dkc_kv::{Reply, Value};
 use dkc_net::testing::{AdmitAll, Authority, free_address};
 use dkc_net::{Admit, Alpn, Connection, Listener, NodeRole, Peer, Sender, Tls};
 use dkc_tablet::transactions::spans_slots;
@@ -62,6 +63,8 @@ struct Stop {
     progress: Mutex<Option<Progress>>,
     role: Mutex<RoleView>,
     recreations: AtomicU64,
+    /// The number of chained frames that have named a previous frame.
+    successors: AtomicU64,
 }
 
 struct Admission(AdmitAll, Arc<Stop>);
@@ -176,6 +179,11 @@ impl Cluster {
         }
     }
 
+    /// Returns how many frames were sent before the previous frame of their chain was answered.
+    pub fn successors(&self) -> u64 {
+        self.stops.iter().map(|stop| stop.successors.load(Ordering::SeqCst)).sum()
+    }
+
     /// Returns the number of connections of each node.
     pub fn connections(&self) -> Vec<usize> {
         let open =
@@ -235,12 +243,19 @@ async fn serve(
     relayed: Relayed,
 ) {
     let mut replies = Replies { sender: connection.sender.clone(), late: Vec::new() };
-    let mut held = Vec::new();
+    let (mut held, succeeded) = (Vec::new(), Succeeded::default());
     while let Ok(batch) = connection.frames.next_batch().await {
         let mut batch = VecDeque::from(batch);
-        while let Some(frame) = batch.pop_front() {
+        while let Some(mut frame) = batch.pop_front() {
             if stop.is_down.load(Ordering::SeqCst) {
                 return;
+            }
+            let mut script = script.clone();
+            if frame.kind == Kind::Chained {
+                let Chained { previous, kind, body } = Chained::decode(frame.body).unwrap();
+                (frame.kind, frame.body) = (kind, body);
+                stop.successors.fetch_add(previous.is_some().into(), Ordering::SeqCst);
+                script = chained_script(script, previous, succeeded.clone());
             }
             match frame.kind {
                 // A long test asks to renew its certificate, which is valid for only a day.
@@ -340,6 +355,29 @@ async fn serve(
             }
         }
     }
+}
+
+/// The first writes of a connection's chained frames that have succeeded.
+type Succeeded = Arc<Mutex<Vec<WriteId>>>;
+
+/// Returns the script for the writes of one chained frame. A frame succeeds only with immediate replies.
+fn chained_script(script: Script, previous: Option<WriteId>, succeeded: Succeeded) -> Script {
+    let first = OnceLock::new();
+    Arc::new(move |node, request, tablet| {
+        if previous.is_some_and(|previous| !succeeded.lock().contains(&previous)) {
+            return Act::Answer(Answer::Busy);
+        }
+        let (act, first) = (script(node, request, tablet), *first.get_or_init(|| request.write_id()));
+        let is_transaction = request.command.operations().is_some_and(|all| all.watched.is_some());
+        let mut succeeded = succeeded.lock();
+        succeeded.retain(|id| *id != first);
+        if let Act::Answer(Answer::Reply(reply)) = &act
+            && (!is_transaction || matches!(reply, Reply::Value(Value::Array(_))))
+        {
+            succeeded.push(first);
+        }
+        act
+    })
 }
 
 /// Sends the answers on one connection.

@@ -81,6 +81,11 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// memory.
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Self>;
 
+    /// Returns whether [`Self::parse`] may be called while earlier batches have no replies yet.
+    fn may_parse_ahead(&self) -> bool {
+        false
+    }
+
     /// Makes later commands use the name under which the namespace serves now. Returns false if that must
     /// wait. The router renames the commands meanwhile.
     fn adopt_serving_name(&mut self) -> bool;

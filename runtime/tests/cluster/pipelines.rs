@@ -331,6 +331,36 @@ fn the_pipelines_of_many_clients_over_the_same_keys_each_take_effect_once() {
     }
 }
 
+/// The client keeps a fixed number of scripts unanswered, as a job worker does.
+#[test]
+fn a_stream_of_scripts_runs_once_and_in_order_while_its_leader_is_killed() {
+    const SCRIPTS: usize = 2_000;
+    const UNANSWERED: usize = 60;
+    let mut bench = Bench::new(Lab::bootstrapped(3, 1, long_script_timeout), Protocol::Redis);
+    let script = "EVAL \"for _ = 1, 20000 do end return redis.call('incr', 'n')\" 1 n\r\n";
+    let mut application = Application::connect(&bench.listen);
+    application.send(&script.repeat(UNANSWERED));
+    for number in 1..=SCRIPTS {
+        assert_eq!(application.line(script), format!(":{number}\r\n"));
+        if number == SCRIPTS / 2 {
+            let leads =
+                |server: &&mut Server| server.status().tablets[0].leader == Some(server.entry.node_id);
+            bench.lab.servers.iter_mut().find(leads).into_iter().for_each(Server::kill);
+        }
+    }
+}
+
+#[test]
+fn an_endless_script_behind_a_full_batch_runs_only_once() {
+    let bench = Bench::new(Lab::bootstrapped(1, 1, |all| all.script_timeout_ms = 2_000), Protocol::Redis);
+    let ended = "-ERR the script ran for more than 2000 ms (script_timeout_ms); it was ended and has changed nothing\r\n";
+    bench.check(3 * 128, 3..=3 * 128, |n| match n {
+        129 => ("EVAL \"while true do end\" 1 n\r\n".to_owned(), ended.to_owned()),
+        _ => (format!("EVAL \"return redis.call('set', 'n', ARGV[1])\" 1 n {n}\r\n"), "+OK\r\n".to_owned()),
+    });
+    assert_eq!(bench.lab.servers[0].log().matches("script ended").count(), 1);
+}
+
 #[test]
 fn a_pipeline_continues_in_order_after_an_aborted_script_a_refusal_and_a_full_log_entry() {
     let bench = Bench::new(Lab::bootstrapped(1, 1, |all| all.script_timeout_ms = 50), Protocol::Redis);

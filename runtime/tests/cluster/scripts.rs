@@ -112,6 +112,23 @@ fn a_hash_can_be_read_while_its_fields_keep_expiring() {
     });
 }
 
+/// The error of the stuck script is logged before the earlier writes of its batch.
+#[test]
+fn the_batch_after_a_stuck_script_does_not_overtake_the_writes_before_that_script() {
+    const BATCH: usize = 128;
+    let lab = Lab::bootstrapped(1, 1, |parameters| parameters.script_timeout_ms = 500);
+    let (_slave, mut application) = redis(&lab);
+    application.check("SET k 0\r\n", "+OK\r\n");
+    let stuck = "EVAL \"string.find(('a'):rep(99), ('a*'):rep(99) .. 'b')\" 1 k\r\n";
+    application.send(&("SET k 1\r\n".repeat(BATCH - 1) + stuck));
+    // Send the second batch late. If it waited at the leader for a second, the slave would repeat it, and the
+    // test would pass even if the leader let batches overtake.
+    std::thread::sleep(std::time::Duration::from_millis(1_000));
+    application.send(&"SET k 2\r\n".repeat(BATCH));
+    assert_eq!((0..2 * BATCH).filter(|_| application.line("") == "+OK\r\n").count(), 2 * BATCH - 1);
+    application.check("GET k\r\n", "$1\r\n2\r\n");
+}
+
 #[test]
 fn an_endless_script_changes_nothing_and_its_tablet_recovers() {
     let lab = Lab::bootstrapped(1, 1, |parameters| parameters.script_timeout_ms = 500);

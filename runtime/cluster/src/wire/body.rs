@@ -16,6 +16,8 @@
 //! witnessed  u64 term | u8 count | u64 node id of each witness | u8 kind | request or reads
 //! run        u32 epoch | u64 session | u64 answered below | u8 1 = is a retry | u32 timeout in ms
 //!            | for each: u64 sequence | u32 length | command
+//! after      u64 session | u64 sequence | u8 kind | reads or witnessed
+//! chained    u64 session, 0 = no previous frame | u64 sequence | u8 kind | request or run
 //! answers    for each: u32 length | answer
 //! read index u64 index, or nothing
 //! invalidate u64 fingerprint of each key (`dkc_kv::fingerprint`), or nothing
@@ -35,8 +37,8 @@ use dkc_kv::codec::{PutFields, Reader};
 use dkc_kv::{Command, codec};
 
 use super::{
-    AfterWrite, Answer, CertifyOutcome, EnrolAnswer, EnrolRequest, Hello, Kind, Progress, READS_MAX, RUN_MAX,
-    ReadAny, Reads, Refusal, Relay, Request, Run, UNORDERED_READS_MAX, Witnessed, WriteId,
+    AfterWrite, Answer, CertifyOutcome, Chained, EnrolAnswer, EnrolRequest, Hello, Kind, Progress, READS_MAX,
+    RUN_MAX, ReadAny, Reads, Refusal, Relay, Request, Run, UNORDERED_READS_MAX, Witnessed, WriteId,
 };
 use crate::meta::codec::{decode_versioned, encode_versioned};
 use crate::ring::{RingDifference, RingMap};
@@ -211,21 +213,46 @@ impl Witnessed {
     }
 }
 
+impl WriteId {
+    /// Appends the head of an [`AfterWrite`] or [`Chained`] frame that follows this write. The body of the
+    /// frame inside comes next.
+    pub fn encode_head(self, inside: Kind, out: &mut BytesMut) {
+        out.put_u64(self.session);
+        out.put_u64(self.sequence);
+        out.put_u8(inside as u8);
+    }
+
+    fn decode_head(
+        body: &mut Bytes,
+        what: &'static str,
+        kinds: [Kind; 2],
+    ) -> Result<(WriteId, Kind), BadBody> {
+        require_bytes(body, 17, what)?;
+        let (write, number) = (WriteId { session: body.get_u64(), sequence: body.get_u64() }, body.get_u8());
+        let kind = kinds.into_iter().find(|kind| *kind as u8 == number);
+        Ok((write, kind.ok_or(BadBody::Malformed { what, rule: "it holds another kind of frame" })?))
+    }
+}
+
 impl AfterWrite {
-    /// Appends what comes before the body of the frame inside.
-    pub fn encode_head(write: WriteId, kind: Kind, out: &mut BytesMut) {
-        out.put_u64(write.session);
-        out.put_u64(write.sequence);
-        out.put_u8(kind as u8);
+    /// Decodes the frame, but not the body inside it.
+    pub fn decode(mut body: Bytes) -> Result<AfterWrite, BadBody> {
+        let (write, kind) =
+            WriteId::decode_head(&mut body, "reads after a write", [Kind::Reads, Kind::Witnessed])?;
+        Ok(AfterWrite { write, kind, body })
+    }
+}
+
+impl Chained {
+    /// Appends the head. The body of the frame inside comes next.
+    pub fn encode_head(previous: Option<WriteId>, inside: Kind, out: &mut BytesMut) {
+        previous.unwrap_or(WriteId { session: 0, sequence: 0 }).encode_head(inside, out);
     }
 
     /// Decodes the frame, but not the body inside it.
-    pub fn decode(mut body: Bytes) -> Result<AfterWrite, BadBody> {
-        let what = "reads after a write";
-        require_bytes(&body, 17, what)?;
-        let (write, number) = (WriteId { session: body.get_u64(), sequence: body.get_u64() }, body.get_u8());
-        let kind = [Kind::Reads, Kind::Witnessed].into_iter().find(|kind| *kind as u8 == number);
-        Ok(AfterWrite { write, kind: kind.ok_or(BadBody::Malformed { what, rule: "it holds reads" })?, body })
+    pub fn decode(mut body: Bytes) -> Result<Chained, BadBody> {
+        let (write, kind) = WriteId::decode_head(&mut body, "chained writes", [Kind::Request, Kind::Run])?;
+        Ok(Chained { previous: Some(write).filter(|write| write.session != 0), kind, body })
     }
 }
 

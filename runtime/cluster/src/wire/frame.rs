@@ -53,7 +53,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// All frame kinds.
-    pub const ALL: [Kind; 37] = [
+    pub const ALL: [Kind; 38] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -91,6 +91,7 @@ impl Kind {
         Kind::SurveyAnswer,
         Kind::Witnessed,
         Kind::AfterWrite,
+        Kind::Chained,
     ];
 
     /// Returns the kind with this number, or `None` if this release does not know it.

@@ -47,6 +47,8 @@ pub const WIRE_VERSION_WITNESSES: u8 = 22;
 /// From this version on, `Reads` may have [`READS_MAX`] reads, and its replies are from moments in their
 /// order. It is also the first version with `Kind::AfterWrite`.
 pub const WIRE_VERSION_ORDERED_READS: u8 = 22;
+/// The first version with `Kind::Chained`.
+pub const WIRE_VERSION_CHAINS: u8 = 22;
 /// The first version with `Kind::Survey`.
 pub const WIRE_VERSION_SURVEYS: u8 = 22;
 /// The first version with `FeedRequest::Link`.
@@ -166,6 +168,8 @@ pub enum Kind {
     /// A slave's reads that come [`AfterWrite`], which are answered like the frame inside. Since wire version
     /// 22.
     AfterWrite = 43,
+    /// A slave's [`Chained`] writes, which are answered like the frame inside. Since wire version 22.
+    Chained = 44,
 }
 
 /// Identifies a write of a session.
@@ -184,6 +188,23 @@ pub struct AfterWrite {
     /// The write that the reads follow.
     pub write: WriteId,
     /// The kind of the frame inside, which is `Reads` or `Witnessed`.
+    pub kind: Kind,
+    /// The body of the frame inside.
+    pub body: Bytes,
+}
+
+/// A frame of writes in a *chain*. The sender may send the next frame of the chain before this one is
+/// answered. Only first attempts are chained.
+///
+/// The leader answers `Busy` unless every write of the previous frame gets its reply from a log entry. If
+/// that frame is a transaction, its reply must be an array, because the sender may otherwise repeat its
+/// commands. The leader may also answer `Busy` to a later frame with fewer than [`RUN_MAX`] commands, if that
+/// frame is not worth an extra entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Chained {
+    /// The first write of the previous frame, which has the same connection and tablet.
+    pub previous: Option<WriteId>,
+    /// The kind of the frame inside, which is `Request` or `Run`.
     pub kind: Kind,
     /// The body of the frame inside.
     pub body: Bytes,

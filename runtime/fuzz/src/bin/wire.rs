@@ -5,9 +5,9 @@
 
 use bytes::{Bytes, BytesMut};
 use dkc_cluster::wire::{
-    Answer, EnrolAnswer, EnrolRequest, Frame, FrameDecoder, Hello, ReadAny, Reads, Refusal, Relay, Request,
-    Run, WIRE_VERSION, decode_answers, decode_invalidate, decode_read_index, decode_ring,
-    decode_ring_difference, decode_ring_watch,
+    AfterWrite, Answer, Chained, EnrolAnswer, EnrolRequest, Frame, FrameDecoder, Hello, ReadAny, Reads,
+    Refusal, Relay, Request, Run, WIRE_VERSION, decode_answers, decode_invalidate, decode_read_index,
+    decode_ring, decode_ring_difference, decode_ring_watch,
 };
 use libfuzzer_sys::fuzz_target;
 

@@ -10,4 +10,5 @@ pub mod pause;
 pub(crate) mod propose;
 pub(crate) mod queued;
 pub(crate) mod split_fence;
+mod successors;
 pub(crate) mod unlogged;

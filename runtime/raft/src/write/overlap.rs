@@ -59,7 +59,8 @@ impl Overlap {
         let _ = self.subscribe().wait_for(|is_open| !is_open).await;
     }
 
-    fn is_worth_an_entry(&self, scripts: usize) -> bool {
+    /// Returns whether evaluating this many scripts takes more than half as long as replicating an entry.
+    pub(super) fn is_worth_an_entry(&self, scripts: usize) -> bool {
         let Times { for_script, replication } = *self.times.lock();
         // A simulated evaluation takes no time.
         scripts > 0 && (cfg!(feature = "simulation") || for_script * 2 * scripts as u32 > replication)

@@ -1,6 +1,7 @@
 //! Drives one command from its first attempt to its result. The command has no task of its own. Its box moves
-//! between the connections and the retry queue until it is complete.
+//! between the connections, the retry queue and the gate of a chained run until it is complete.
 
+mod chained;
 mod moved;
 mod read_frame;
 mod run;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+pub(crate) use chained::{Gate, SentFrame};
 use dkc_base::ids::{NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request};
@@ -133,6 +135,8 @@ pub(super) struct InFlightCommand {
     /// The kind of the original read, if this command is a read that a run sends through the log.
     logged_read: Option<LoggedRead>,
     following_reads: Option<Box<FollowingReads>>,
+    /// Present while the command belongs to a chained run that has made no ordinary attempt.
+    gate: Option<Arc<Gate>>,
 }
 
 /// The error of the last attempt. It is formatted only when it is reported, because the next attempt usually
@@ -234,12 +238,17 @@ impl InFlightCommand {
             followers: LaterCommands::default(),
             logged_read: None,
             following_reads: None,
+            gate: None,
         })
     }
 
     /// Makes one attempt. It chooses the server and sends the command, or else schedules a retry or finishes
-    /// the command.
-    pub(crate) fn send(mut self: Box<Self>) {
+    /// the command. A chained run may first have to wait at its gate.
+    pub(crate) fn send(self: Box<Self>) {
+        self.pass_gate().into_iter().for_each(InFlightCommand::attempt);
+    }
+
+    fn attempt(mut self: Box<Self>) {
         let reads = self.following_reads.as_mut().and_then(|reads| reads.take_for_attempt());
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
             return self.finish(outcome);
@@ -495,6 +504,12 @@ impl InFlightCommand {
         match answer {
             Ok(Answer::Reply(reply)) => return NextStep::Done(Ok(reply)),
             Ok(Answer::TooLarge { bytes }) => return NextStep::Done(Err(RouteError::NoRoom { bytes })),
+            // The previous run of the chain may remove the reason, for example by freeing space.
+            Ok(Answer::Refused(_) | Answer::Busy | Answer::NoSession) if self.gate.is_some() => {
+                self.executing_at = None;
+                self.last_error = LastError::Busy(node);
+                return NextStep::AtOnce;
+            }
             Ok(Answer::Refused(reason))
                 if Refusal::of(&reason) == Refusal::Fenced && self.shared.is_following =>
             {

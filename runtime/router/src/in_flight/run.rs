@@ -13,6 +13,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use dkc_base::ids::{GroupId, TabletId};
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, Frame, Kind, RUN_MAX, WIRE_VERSION, decode_answers};
@@ -48,8 +49,12 @@ pub(super) enum LoggedRead {
 }
 
 impl InFlightCommand {
-    /// Makes the first attempt of a run.
-    pub(crate) fn begin_run(shared: &Arc<Shared>, commands: Vec<Command>, batch: &Arc<ReplyBatch>) {
+    /// Returns the head of a run that has made no attempt yet.
+    pub(crate) fn new_run(
+        shared: &Arc<Shared>,
+        commands: Vec<Command>,
+        batch: &Arc<ReplyBatch>,
+    ) -> Option<Box<InFlightCommand>> {
         let started = Instant::now();
         let member = |(index, command): (usize, Command)| {
             let (logged_read, command) = match command {
@@ -64,9 +69,7 @@ impl InFlightCommand {
             member.logged_read = logged_read;
             member
         };
-        if let Some(head) = InFlightCommand::head_of(commands.into_iter().enumerate().map(member).collect()) {
-            head.send();
-        }
+        InFlightCommand::head_of(commands.into_iter().enumerate().map(member).collect())
     }
 
     fn head_of(mut members: VecDeque<Box<InFlightCommand>>) -> Option<Box<InFlightCommand>> {
@@ -106,16 +109,23 @@ impl InFlightCommand {
         until: Instant,
         count: usize,
     ) {
+        self.mark_sent(count);
+        client.submit_held(Kind::Run, group, until, self, |head, out| head.encode_run(client, out));
+    }
+
+    /// Records that the current attempt carries this many later commands.
+    pub(super) fn mark_sent(&mut self, count: usize) {
         self.followers.sent = count;
         for follower in self.followers.all.iter_mut().take(count) {
             follower.node = self.node;
             follower.start_by = self.start_by;
             follower.request.is_retry = follower.is_ambiguous;
         }
-        client.submit_held(Kind::Run, group, until, self, |head, out| {
-            let followers = head.followers.all.iter().take(count).map(|follower| &follower.request);
-            client.script_sources().encode_run(&head.request, followers, out);
-        });
+    }
+
+    pub(super) fn encode_run(&self, client: &Client, out: &mut BytesMut) {
+        let followers = self.followers.all.iter().take(self.followers.sent).map(|follower| &follower.request);
+        client.script_sources().encode_run(&self.request, followers, out);
     }
 
     /// Handles the reply to an attempt that carried several commands of a run.

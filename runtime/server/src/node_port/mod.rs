@@ -7,6 +7,7 @@
 mod access;
 mod admission;
 mod backup_access;
+mod chains;
 mod connections;
 mod enrolment;
 mod following_reads;
@@ -27,6 +28,7 @@ pub(crate) use admission::Admission;
 use backup_access::BackupAccess;
 pub(crate) use backup_access::LateHandler;
 use bytes::Bytes;
+use chains::{Chains, InChain};
 pub(crate) use connections::PortConnections;
 use dkc_base::ids::{GroupId, Namespace, NodeId, NodeUuid};
 use dkc_base::mutant::Mutant;
@@ -90,6 +92,12 @@ impl QueryCounter {
         let queries = Arc::strong_count(&self.0) - 1;
         queries < PENDING_QUERIES_MAX && jobs < PENDING_JOBS_MAX + queries
     }
+}
+
+/// The state of a connection for the frames that follow a write.
+struct Following {
+    reads: FollowingReads,
+    writes: Chains,
 }
 
 /// The parts of the server that handle the frames of all connections.
@@ -162,8 +170,8 @@ async fn serve_connection(port: Arc<NodePort>, mut connection: Connection) {
     }
     let backup = BackupAccess::of(&connection, &port.control);
     let mut held = QueuedFrames::default();
-    let ((mut following, mut released), mut ready) =
-        (FollowingReads::new(connection.sender.clone()), Vec::new());
+    let ((reads, mut released), mut ready) = (FollowingReads::new(connection.sender.clone()), Vec::new());
+    let mut following = Following { reads, writes: Chains::default() };
     loop {
         tokio::select! {
             1.. = released.recv_many(&mut ready, PENDING_JOBS_MAX), if queries.has_room(work.len()) => {
@@ -218,7 +226,7 @@ fn dispatch_frames(
     connection: &Connection,
     batch: Vec<Frame>,
     work: &mut FuturesUnordered<Work>,
-    following: &mut FollowingReads,
+    following: &mut Following,
     queries: &QueryCounter,
     backup: Option<&Arc<BackupAccess>>,
 ) {
@@ -234,6 +242,15 @@ fn dispatch_frames(
             witnessed_term = port.replicas.get(frame.group).and_then(|group| group.witnessed_term(&read));
             (frame.kind, frame.body) = (read.kind, read.body);
         }
+        let mut chain = None;
+        if frame.kind == Kind::Chained {
+            let wire::Chained { previous, kind, body } = match wire::Chained::decode(frame.body) {
+                Ok(chained) => chained,
+                Err(error) => return connection.sender.close(&error.to_string()),
+            };
+            chain = Some(InChain { chains: &mut following.writes, previous });
+            (frame.kind, frame.body) = (kind, body);
+        }
         if matches!(frame.kind, Kind::Request | Kind::Run | Kind::Relay) {
             dkc_platform::blocking::leave_runtime_if_large(frame.body.len());
         }
@@ -247,10 +264,13 @@ fn dispatch_frames(
             continue;
         }
         match frame.kind {
-            Kind::Request | Kind::Reads if gets.take(&frame, witnessed_term).is_some() => {}
-            Kind::Request => port.requests.take(frame, witnessed_term, connection, &mut reads, following),
+            Kind::Request | Kind::Reads if chain.is_none() && gets.take(&frame, witnessed_term).is_some() => {
+            }
+            Kind::Request => {
+                port.requests.take(frame, witnessed_term, connection, &mut reads, &mut following.reads, chain)
+            }
             Kind::AfterWrite => {
-                if let Err(error) = following.hold(frame) {
+                if let Err(error) = following.reads.hold(frame) {
                     return connection.sender.close(&error.to_string());
                 }
             }
@@ -258,7 +278,7 @@ fn dispatch_frames(
                 port.requests.take_reads(frame, witnessed_term, connection, &mut reads);
             }
             Kind::Run => {
-                port.requests.take_run(frame, connection);
+                port.requests.take_run(frame, connection, chain);
             }
             Kind::Relay => {
                 poll_or_queue(work, port.relays.clone().take(frame, connection));

@@ -17,12 +17,14 @@ use dkc_kv::layout::Serving;
 use dkc_kv::operation::transaction::UNDECIDED;
 use dkc_kv::{Command, Operations, Read, Write};
 use dkc_net::{Alpn, Connection};
+use dkc_raft::chain::ChainLink;
 use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
 use dkc_tablet::transactions::spans_slots;
 use tokio::time::Instant;
 
 use super::access::Access;
+use super::chains::InChain;
 use super::following_reads::FollowingReads;
 use super::hidden_twin;
 use crate::disk::Disk;
@@ -125,6 +127,7 @@ impl Requests {
         connection: &Connection,
         reads: &mut Reads,
         following: &mut FollowingReads,
+        chain: Option<InChain<'_>>,
     ) {
         let mut respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
         let mut request = Request::decode(frame.body.clone());
@@ -136,6 +139,15 @@ impl Requests {
         {
             respond.send(Answer::Busy);
             return connection.sender.close(&unknown.to_string());
+        }
+        if let (Some(chain), Ok(request @ Request { command, .. })) = (chain, &request) {
+            // Only a tablet's proposer keeps the order of a chain.
+            let is_for_proposer = matches!(command, Command::Write(_)) && !spans_slots(command);
+            let is_transaction = command.operations().is_some_and(|all| all.watched.is_some());
+            match chain.link(frame.group, request.write_id(), is_transaction).filter(|_| is_for_proposer) {
+                Some(link) => respond.join_chain(link),
+                None => return respond.send(Answer::Busy),
+            }
         }
         match self.access(connection, frame.group).admit(request, |request| request) {
             Ok(request) => self.route(&frame, request, witnessed_term, connection, respond, reads),
@@ -187,7 +199,7 @@ impl Requests {
     /// that fails a check. If that is the run's first write, the sender gets the failure. A later write and
     /// those after it get no answer, and the sender sends them again. Refusing it now could be wrong, because
     /// the writes before it may free the space that it needs.
-    pub(crate) fn take_run(&self, frame: Frame, connection: &Connection) {
+    pub(crate) fn take_run(&self, frame: Frame, connection: &Connection, chain: Option<InChain<'_>>) {
         let responds = |count| ReplySender::run(connection.sender.clone(), frame.id, frame.group, count);
         let fail = |answer: Answer| responds(1).for_each(|respond: ReplySender| respond.send(answer.clone()));
         let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
@@ -201,7 +213,13 @@ impl Requests {
                 }
                 Err(error) => return fail(Answer::Refused(error.to_string())),
             };
-        let ring = self.ring.map();
+        let first = WriteId { session, sequence: writes[0].0 };
+        let Some(ChainLink { mut predecessor, mut end }) =
+            chain.map_or(Some(ChainLink::default()), |chain| chain.link(frame.group, first, false))
+        else {
+            return fail(Answer::Busy);
+        };
+        let (ring, count) = (self.ring.map(), writes.len());
         let (mut target, mut items) = (None, Vec::with_capacity(writes.len()));
         for (sequence, write) in writes {
             let (command, retry) = (Command::Write(write), is_retry.then_some(WriteId { session, sequence }));
@@ -223,7 +241,13 @@ impl Requests {
         }
         items.iter().for_each(|item| self.count_write(&item.write));
         let (until, responds) = (request_deadline(timeout_ms), responds(items.len()));
-        let responds = responds.map(|respond| respond.accepting_no_entry(accepts_no_entry(connection)));
+        let responds = responds.zip(1..).map(|(mut respond, number)| {
+            let link = ChainLink { predecessor: predecessor.take(), end: end.take_if(|_| number == count) };
+            if link.predecessor.is_some() || link.end.is_some() {
+                respond.join_chain(link);
+            }
+            respond.accepting_no_entry(accepts_no_entry(connection))
+        });
         let queued = |(item, respond)| QueuedWrite::new(item, epoch, until, respond);
         if let Some((_, group)) = target {
             let run = items.into_iter().zip(responds).map(queued);

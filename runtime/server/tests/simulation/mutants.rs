@@ -42,7 +42,9 @@ const IMPOSSIBLE: [Mutant; 2] = [Mutant::LeaderRestore, Mutant::TimeOfCandidate]
 /// The mutants that have a dedicated test for the scenario that exposes them. The tests are in `leases`,
 /// `clocks`, `catching_up`, `stalls`, `disk_rollback`, `session_limit`, `pauses`, `watches`,
 /// `partial_answers`, `script_chains` and `standby`.
-const PLAYED: [Mutant; 29] = [
+const PLAYED: [Mutant; 31] = [
+    Mutant::ChainIgnoresFailure,
+    Mutant::ChainRetriedEarly,
     Mutant::ScriptAnsweredBeforeCommit,
     Mutant::EvaluationAheadMissesRows,
     Mutant::RestOfFrameReordered,

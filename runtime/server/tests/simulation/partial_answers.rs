@@ -1,5 +1,5 @@
 //! Tests runs that are longer than a leader's queue, so that it answers only the first writes of a frame.
-//! Meanwhile leaders fail and tablets split.
+//! That also breaks chains of frames. Meanwhile leaders fail and tablets split.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::{check_seeds, faults, healing, operators};
 const SEEDS: u64 = 20;
 /// The smallest valid `tablet_queue_max`.
 const QUEUE_MAX: u32 = 16;
-const STEPS_MAX: u64 = 3 * QUEUE_MAX as u64;
+const STEPS_MAX: u64 = 4 * QUEUE_MAX as u64;
 const FAULTS_FOR: Duration = Duration::from_secs(5);
 
 async fn play(record: Rc<Record>) -> Result<(), String> {
@@ -41,10 +41,12 @@ async fn play(record: Rc<Record>) -> Result<(), String> {
 #[test]
 fn partly_answered_frames_keep_their_order() {
     let totals = check_seeds("partly_answered", SEEDS, |seed| run_and_check(seed, None, play));
-    totals.expect(SEEDS, ["tablets split", "pipelined calls answered"]);
-    let is_detected = |seed| {
-        let run = run_and_check(seed, Some(Mutant::RestOfFrameReordered), play);
-        run.violations.iter().any(|violation| violation.starts_with("O1: "))
-    };
-    assert!((1..=SEEDS).any(is_detected), "no frame was answered in part");
+    totals.expect(SEEDS, ["tablets split", "pipelined calls answered", "chained runs answered at once"]);
+    for mutant in [Mutant::RestOfFrameReordered, Mutant::ChainIgnoresFailure, Mutant::ChainRetriedEarly] {
+        let is_detected = |seed| {
+            let run = run_and_check(seed, Some(mutant), play);
+            run.violations.iter().any(|violation| violation.starts_with("O1: "))
+        };
+        assert!((1..=SEEDS).any(is_detected), "{mutant:?} was not noticed");
+    }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_kv::{Command, Operations, Read, Reply, Write};
+use dkc_kv::operation::{Act, Script};
+use dkc_kv::{Command, Operation, Operations, Read, Reply, Write};
 use dkc_platform::simulation::world;
 use dkc_resp::{Request, request};
 use dkc_router::{AdmitValue, Call, Outcome, Router};
@@ -19,6 +20,7 @@ const KEYS: u32 = 3;
 /// After at most this many steps the next keys are used, so that sessions can keep the replies to reads.
 const STEPS_PER_KEYS: u64 = 240;
 const PAUSE_MAX_MS: u64 = 80;
+const RUNS_IN_CHAIN: usize = 3;
 
 fn append(number: u32, piece: u64) -> Command {
     let key = key(number);
@@ -27,6 +29,20 @@ fn append(number: u32, piece: u64) -> Command {
     else {
         panic!("APPEND is an operation")
     };
+    Command::Write(Write::Operations(Box::new(Operations::one(key.namespace, operation))))
+}
+
+/// A leader takes a short chained run only if it has a script.
+fn append_by_script(number: u32, piece: u64) -> Command {
+    let key = key(number);
+    let source = format!("return redis.call('append', KEYS[1], '{piece},')").into();
+    let script = Script {
+        digest: piece.to_string().into(),
+        source,
+        keys: vec![key.bytes.clone()],
+        ..Script::default()
+    };
+    let operation = Operation { key: key.bytes, act: Act::Script(Box::new(script)) };
     Command::Write(Write::Operations(Box::new(Operations::one(key.namespace, operation))))
 }
 
@@ -55,6 +71,29 @@ async fn write_then_read(router: &Router, mut commands: Vec<Command>) -> Vec<Out
     std::iter::once(outcome).chain(of_reads).collect()
 }
 
+/// Sends the writes as a chain of runs, with two in flight, and stops after a run that has failed. Returns
+/// the outcomes of the runs that it has begun, and how many of them have followed another without a retry.
+async fn chain(router: &Router, commands: Vec<Command>) -> (Vec<Outcome>, usize) {
+    let mut runs = commands.chunks(commands.len().div_ceil(RUNS_IN_CHAIN)).map(<[Command]>::to_vec);
+    let mut oldest = router.begin_chained(runs.next().expect("there are commands"), None, None);
+    let (mut outcomes, mut overlaps) = (Vec::new(), 0);
+    for (run, place) in runs.zip(0..) {
+        let newest = router.begin_chained(run, Some(&oldest), None);
+        outcomes.extend(oldest.outcomes().await);
+        overlaps += usize::from(place > 0 && !oldest.was_retried());
+        if outcomes.iter().any(Result::is_err) {
+            let abandoned = newest.outcomes();
+            drop(newest);
+            outcomes.extend(abandoned.await);
+            return (outcomes, overlaps);
+        }
+        newest.release();
+        oldest = newest;
+    }
+    outcomes.extend(oldest.outcomes().await);
+    (outcomes, overlaps)
+}
+
 impl Clients {
     pub async fn send_pipelines(&self, client: &Client, steps_max: u64) {
         let pipelines_per_keys = (STEPS_PER_KEYS / steps_max) as usize;
@@ -71,19 +110,29 @@ impl Clients {
                 let key = planned[0].0;
                 planned[1..].fill((key, None));
             }
+            let is_chain = !has_one_write && world().chance(25);
+            if is_chain {
+                let key = planned[0].0;
+                planned.fill_with(|| (key, Some(self.value())));
+            }
             let command = |(number, piece): &(u32, Option<u64>)| match piece {
+                Some(piece) if is_chain => append_by_script(*number, *piece),
                 Some(piece) => append(*number, *piece),
                 None => Command::Read(Read::Get { key: key(*number) }),
             };
             let commands = planned.iter().map(command).collect();
-            let outcomes = client.with_router(async move |router| {
+            let sending = client.with_router(async move |router| {
                 if has_one_write {
-                    write_then_read(&router, commands).await
+                    (write_then_read(&router, commands).await, 0)
+                } else if is_chain {
+                    chain(&router, commands).await
                 } else {
-                    router.execute_in_order(commands, None).await
+                    (router.execute_in_order(commands, None).await, 0)
                 }
             });
-            let steps = planned.into_iter().zip(outcomes.await).filter_map(|((key, piece), outcome)| {
+            let (outcomes, overlaps) = sending.await;
+            (0..overlaps).for_each(|_| self.record.count("chained runs answered at once"));
+            let steps = planned.into_iter().zip(outcomes).filter_map(|((key, piece), outcome)| {
                 self.record.count(if outcome.is_ok() {
                     "pipelined calls answered"
                 } else {

@@ -75,6 +75,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     pub expects_small_values: bool,
     /// Whether further input has arrived after the request that is offered.
     pub has_more_input: bool,
+    /// The size of the requests in the client's input.
+    pub input_bytes: usize,
     /// The commands that depend on each other must be executed as separate batches.
     must_divide: bool,
 }
@@ -144,6 +146,7 @@ impl<P: Protocol> PipelineBatch<P> {
             has_seen_large_values: false,
             expects_small_values: false,
             has_more_input: false,
+            input_bytes: 0,
             must_divide: false,
         }
     }
@@ -168,6 +171,12 @@ impl<P: Protocol> PipelineBatch<P> {
 
     pub(crate) fn has_writes(&self) -> bool {
         self.has_writes
+    }
+
+    /// Returns whether the batch is complete once its commands have run: no request continues in the next
+    /// batch, and the slave has no pub/sub messages to publish afterwards.
+    pub(crate) fn ends_with_its_commands(&self) -> bool {
+        !self.leaves_messages && self.answers.last().is_none_or(|pending| pending.is_last)
     }
 
     /// Adds a request, or returns it if it has to wait for the next batch. A request is split only if it has

@@ -21,14 +21,16 @@ pub(super) struct Execution<'e, 'a, P: Protocol> {
     pub admit: Arc<dyn AdmitValue>,
 }
 
-/// Executes the plan and returns the outcomes of the calls, after any fallbacks.
+/// Executes the plan and returns the outcomes of the calls, after any fallbacks. `outcomes` has those of the
+/// first calls if they have already run.
 pub(super) async fn execute<P: Protocol>(
     connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
     calls: Vec<Call>,
     mut plan: Plan,
+    mut outcomes: Vec<Outcome>,
 ) -> Vec<Outcome> {
-    let mut outcomes = vec![Ok(Reply::NotFound); calls.len()];
+    outcomes.resize(calls.len(), Ok(Reply::NotFound));
     let execution = Execution { connection, batch, calls, admit: connection.share.clone() };
     if plan.sequences.is_empty() {
         execution.lanes(&plan, &mut outcomes).await;

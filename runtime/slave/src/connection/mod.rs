@@ -6,6 +6,7 @@
 //! long (see `sending.rs`).
 
 mod backlog;
+mod chain;
 mod fallback;
 mod in_order;
 mod interrupt;
@@ -32,6 +33,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use chain::Threshold;
 use dkc_kv::{Command, Record, Reply};
 use dkc_router::{AdmitValue, Call};
 use interrupt::interruptible;
@@ -92,6 +94,8 @@ pub(super) async fn serve<P: Protocol>(
         held: None,
         failed_multi_get: None,
         window: Window::default(),
+        threshold: Threshold::default(),
+        later_bytes: 0,
         last_batch_length: 0,
         skipped: None,
         names_generation: 0,
@@ -148,6 +152,9 @@ pub(super) struct Connection<'a, P: Protocol> {
     /// The start of the held multi-get's deadline, if its direct attempt has failed (see `multi_get.rs`).
     failed_multi_get: Option<tokio::time::Instant>,
     window: Window,
+    threshold: Threshold,
+    /// The input of the batch that follows the one being answered. Its memory stays reserved.
+    later_bytes: usize,
     /// The number of commands in the last batch, which the next one will probably have too.
     last_batch_length: usize,
     /// The number of errors that the client must still receive for skipped requests. Set once the pipeline
@@ -188,9 +195,7 @@ impl<P: Protocol> Connection<'_, P> {
         Ok(true)
     }
 
-    /// Executes and answers one batch, then reads more input if needed. Returns false when the connection
-    /// must end.
-    async fn step(&mut self) -> io::Result<bool> {
+    fn new_batch(&mut self) -> PipelineBatch<P> {
         // A batch must not mix the names of twins, because it orders commands by their keys.
         let generation = self.service.router.names_generation();
         if generation != self.names_generation && self.held.is_none() && self.protocol.adopt_serving_name() {
@@ -204,12 +209,17 @@ impl<P: Protocol> Connection<'_, P> {
         if !self.input.is_empty() {
             batch.reserve(self.last_batch_length);
         }
-        let (mut next, mut read_ahead) = (self.fill(&mut batch), ReadAhead::default());
+        batch
+    }
+
+    /// Adds the requests that have arrived to the batch, and prepares their execution.
+    async fn collect(&mut self, batch: &mut PipelineBatch<P>) -> Next<P> {
+        let (mut next, mut read_ahead) = (self.fill(batch), ReadAhead::default());
         while let Next::Read(bytes_min) = next
             && batch.has_writes()
             && self.read_ahead(&mut read_ahead, bytes_min).await
         {
-            next = self.fill(&mut batch);
+            next = self.fill(batch);
         }
         if let Next::Read(_) = next
             && let Some(request) = self.protocol.take_deferred()
@@ -220,6 +230,17 @@ impl<P: Protocol> Connection<'_, P> {
         if let Some(preparation) = self.protocol.prepare_requests() {
             self.service.timeouts.note(&self.wait_state, WaitReason::NotWaiting);
             preparation.await;
+        }
+        next
+    }
+
+    /// Executes and answers one batch or a chain of them, then reads more input if needed. Returns false when
+    /// the connection must end.
+    async fn step(&mut self) -> io::Result<bool> {
+        let mut batch = self.new_batch();
+        let mut next = self.collect(&mut batch).await;
+        while self.should_begin_chain(&batch) {
+            (batch, next) = Box::pin(self.run_chain(batch, next)).await;
         }
         let has_writes = batch.has_writes();
         if let Next::MultiGet = next {
@@ -298,6 +319,7 @@ impl<P: Protocol> Connection<'_, P> {
             if batch.is_full() {
                 return Next::Continue;
             }
+            let unparsed_bytes = self.input.len();
             let request = match self.held.take() {
                 Some(request) => request,
                 None if self.skipped.is_some() => return Next::Close,
@@ -320,6 +342,7 @@ impl<P: Protocol> Connection<'_, P> {
             let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.copies_writes());
             let name = self.protocol.name_of(&request.answer);
             batch.has_more_input = !self.input.is_empty();
+            batch.input_bytes += unparsed_bytes - self.input.len();
             self.held = batch.offer(request, name, (!is_mirrored).then_some(&self.service.router));
             if self.held.is_some() {
                 return Next::Continue;
@@ -351,16 +374,13 @@ impl<P: Protocol> Connection<'_, P> {
         self.note(WaitReason::NotWaiting);
         let (plan, calls) = (batch.take_plan(&self.service.router), batch.take_calls());
         let has_plan = plan.is_some();
-        let (started, mut sizes): (_, Vec<usize>) = (
-            self.failed_multi_get.map_or_else(Instant::now, Into::into),
-            batch.targets().iter().map(|target| target.payload_bytes).collect(),
-        );
+        let started = self.failed_multi_get.map_or_else(Instant::now, Into::into);
         let mut outcomes = if calls.is_empty() {
             Vec::new()
         } else {
             let outcomes = match (plan, &self.service.upstream) {
                 (None, _) => self.execute_with_upstream(calls, batch.requests()).await,
-                (Some(plan), None) => Box::pin(lanes::execute(self, &batch, calls, plan)).await,
+                (Some(plan), None) => Box::pin(lanes::execute(self, &batch, calls, plan, Vec::new())).await,
                 (Some(plan), Some(upstream)) => {
                     Box::pin(upstream_first::execute_plan(self, upstream, &batch, calls, plan)).await
                 }
@@ -368,19 +388,27 @@ impl<P: Protocol> Connection<'_, P> {
             self.service.traffic.latency.record(started.elapsed(), 1);
             outcomes
         };
-        self.window.learn(&outcomes);
-        sizes.iter_mut().zip(&outcomes).for_each(|(bytes, outcome)| *bytes += window::value_bytes(outcome));
         if !has_plan && outcomes.iter().any(Result::is_err) {
             // Boxed, so that this rare case does not enlarge the future of every connection.
             Box::pin(fallback::carry_out(self, &batch, |_| true, &mut outcomes)).await;
         }
+        self.conclude(&batch, outcomes, started).await;
+    }
+
+    /// Fetches large values, runs follow-ups, and appends the replies of a batch that has been executed.
+    async fn conclude(&mut self, batch: &PipelineBatch<P>, mut outcomes: Vec<Outcome>, started: Instant) {
+        self.window.learn(&outcomes);
+        let sizes = batch.targets().iter().zip(&outcomes);
+        let sizes = Vec::from_iter(
+            sizes.map(|(target, outcome)| target.payload_bytes + window::value_bytes(outcome)),
+        );
         let flow = if !outcomes.iter().any(is_missing) {
-            recache::carry_out(self, &batch, 0..outcomes.len(), &mut outcomes).await;
-            self.answer(&batch, outcomes)
+            recache::carry_out(self, batch, 0..outcomes.len(), &mut outcomes).await;
+            self.answer(batch, outcomes)
         } else {
-            large_replies::answer(self, &batch, outcomes).await
+            large_replies::answer(self, batch, outcomes).await
         };
-        self.finish_batch(&batch, &sizes, started, flow);
+        self.finish_batch(batch, &sizes, started, flow);
     }
 
     /// Records the statistics of an answered batch, whose commands and replies have these sizes.

@@ -36,12 +36,8 @@ impl<P: Protocol> Connection<'_, P> {
         if !is_allowed || !(has_partial_request || self.has_filled_input || state.bytes > 0) {
             return false;
         }
-        if self.input.capacity() - self.input.len() < bytes_min.max(1) {
-            let wanted = (2 * state.bytes).max(bytes_min).clamp(BUFFER_KEEP_BYTES, READ_AHEAD_MAX_BYTES);
-            if !self.share.try_take(wanted * INPUT_COPIES) {
-                return false;
-            }
-            self.input.reserve(wanted);
+        if !self.try_make_room(bytes_min, 2 * state.bytes) {
+            return false;
         }
         let before = self.input.len();
         let reading = self.socket.read(&mut self.input);
@@ -58,5 +54,31 @@ impl<P: Protocol> Connection<'_, P> {
         state.bytes += count;
         self.count_read(count);
         count > 0
+    }
+
+    /// Waits for more input while a batch is in flight. Returns its size, which is 0 if there is no memory
+    /// for it or the stream has ended. The future is cancel safe.
+    pub(super) async fn read_beside_batch(&mut self, bytes_min: usize) -> usize {
+        if self.service.memory.is_short() || !self.try_make_room(bytes_min, 0) {
+            return 0;
+        }
+        // A read from the backlog may yield after it has appended the bytes.
+        let read = tokio::task::unconstrained(self.socket.read(&mut self.input)).await;
+        let count = read.inspect_err(|_| self.socket.end_input()).unwrap_or(0);
+        self.has_filled_input = self.input.len() == self.input.capacity();
+        self.count_read(count);
+        count
+    }
+
+    /// Grows the input by about `wanted` bytes unless `bytes_min` fit. Returns false if no memory is free.
+    fn try_make_room(&mut self, bytes_min: usize, wanted: usize) -> bool {
+        if self.input.capacity() - self.input.len() < bytes_min.max(1) {
+            let wanted = wanted.max(bytes_min).clamp(BUFFER_KEEP_BYTES, READ_AHEAD_MAX_BYTES);
+            if !self.share.try_take(wanted * INPUT_COPIES) {
+                return false;
+            }
+            self.input.reserve(wanted);
+        }
+        true
     }
 }

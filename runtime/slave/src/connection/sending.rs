@@ -118,7 +118,7 @@ impl<P: Protocol> Connection<'_, P> {
             }
         }
         self.socket.backlog.release();
-        let input_bytes = self.input.capacity().max(self.input.len());
+        let input_bytes = self.input.capacity() + self.later_bytes;
         let is_large = input_bytes > BUFFER_KEEP_BYTES;
         self.share.settle(if is_large { input_bytes * INPUT_COPIES } else { 0 });
     }

@@ -1,9 +1,10 @@
 //! Combines the stream to a client with its backlog. Bytes in the backlog always come first, in both
 //! directions.
 
+use std::future::poll_fn;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -83,6 +84,8 @@ pub(super) struct Socket {
     pub backlog: Backlog,
     /// The client has stopped reading. The next successful write resets this.
     pub is_stalled: bool,
+    /// The last read has found input without waiting, so the client probably does not wait for its replies.
+    pub was_input_waiting: bool,
     /// The stream was written to since its last flush, so the TLS layer may still hold unsent bytes.
     needs_flush: bool,
     /// The stream has no more input, but the backlog may.
@@ -94,7 +97,15 @@ pub(super) struct Socket {
 impl Socket {
     pub(crate) fn new(stream: ClientStream) -> Socket {
         let backlog = Backlog::default();
-        Socket { stream, backlog, is_stalled: false, needs_flush: false, has_ended: false, failure: None }
+        Socket {
+            stream,
+            backlog,
+            is_stalled: false,
+            was_input_waiting: false,
+            needs_flush: false,
+            has_ended: false,
+            failure: None,
+        }
     }
 
     /// Returns whether replies can no longer reach the client.
@@ -146,7 +157,17 @@ impl Socket {
     pub(crate) async fn read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
         let queued = self.backlog.requests.front();
         if queued.is_empty() {
-            return if self.has_ended { Ok(0) } else { self.stream.read_buf(input).await };
+            if self.has_ended {
+                return Ok(0);
+            }
+            let (mut reading, mut is_first_poll) = (pin!(self.stream.read_buf(input)), true);
+            let read = poll_fn(|context| {
+                let (read, is_first) = (reading.as_mut().poll(context), std::mem::take(&mut is_first_poll));
+                read.map_ok(|count| (count, is_first))
+            });
+            let count;
+            (count, self.was_input_waiting) = read.await?;
+            return Ok(count);
         }
         let count = queued.len().min((input.capacity() - input.len()).max(1));
         input.extend_from_slice(&queued[..count]);
@@ -177,7 +198,7 @@ impl Socket {
             if !self.backlog.reserve(memory, CHUNK_BYTES) {
                 return std::future::pending().await;
             }
-            std::future::poll_fn(|context| self.poll_read_ahead(context, CHUNK_BYTES)).await;
+            poll_fn(|context| self.poll_read_ahead(context, CHUNK_BYTES)).await;
         }
     }
 

@@ -71,7 +71,7 @@ pub(super) async fn execute_plan<P: Protocol>(
     {
         return vec![Err(reason); calls.len()];
     }
-    let mut outcomes = lanes::execute(connection, batch, calls.clone(), plan).await;
+    let mut outcomes = lanes::execute(connection, batch, calls.clone(), plan, Vec::new()).await;
     // A repeated get would come after the later commands of a sequence. `prepare` has fetched their keys.
     let is_repeatable = |place: usize| {
         batch.target_at(place).is_repeatable() && (!batch.is_sequence || place + 1 == calls.len())

@@ -338,6 +338,12 @@ impl Protocol for Resp {
         self.as_barrier(parsed)
     }
 
+    /// With its replies, a tracking connection sends the invalidations for all writes that it has parsed.
+    /// Parsing ahead would send those of the next batch too early.
+    fn may_parse_ahead(&self) -> bool {
+        self.tracking.is_none()
+    }
+
     fn adopt_serving_name(&mut self) -> bool {
         self.service.twin_pairs.update();
         let is_ready = self.postponed.is_none() && !self.transaction.is_open();

@@ -5,6 +5,7 @@ mod activity;
 mod allocations;
 mod binary;
 mod budget;
+mod chains;
 mod channels;
 mod cost;
 mod counting_store;

@@ -1,4 +1,7 @@
 //! Takes one batch of writes through its evaluation and its log entry, and answers the writes.
+//!
+//! *Invariant (O1):* a batch that was evaluated ahead is proposed only if every frame that its frames follow
+//! has succeeded.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,6 +18,7 @@ use tokio::time::Instant;
 use super::packing::PendingReplies;
 use super::submit::{ProposeError, propose_after};
 use super::{Proposer, Start};
+use crate::chain::Stage;
 use crate::respond::{ReplySender, answer_with, limit_answer_size, write_refusal};
 use crate::types::{ApplyOutcome, LogId, Proposal};
 use crate::write::lock_queue::leaves_transaction_record;
@@ -47,6 +51,7 @@ impl Proposer {
         let largest_bytes = taken.iter().map(|write| write.reservation.bytes).max().unwrap_or(0);
         if largest_bytes <= TRIED_WRITE_MAX_BYTES
             && taken.iter().all(|write| write.respond.accepts_no_entry())
+            && have_predecessors_succeeded(&taken)
             && let Some(outcomes) = self.outcomes_without_entry(&mut batch).await
         {
             return answer_all(taken, outcomes.into_iter().map(|outcome| self.answer(outcome, None)));
@@ -130,7 +135,9 @@ impl Proposer {
         let commands: usize = batch.items.iter().map(|item| item.write.command_count()).sum();
         let records = usize::from(batch.items.iter().any(|item| leaves_transaction_record(&item.write)));
         self.lock_signals.entries.fetch_add(records, Ordering::SeqCst);
-        let applied = match self.read_check.confirm(unlogged).await {
+        let confirmed = self.read_check.confirm(unlogged).await;
+        let is_logged = confirmed.is_none();
+        let applied = match confirmed {
             Some(outcomes) => Ok(ApplyOutcome::Batch(outcomes)),
             None => {
                 let encoded = Vec::from_iter(taken.iter_mut().map(|write| write.encoded.take()));
@@ -164,6 +171,11 @@ impl Proposer {
                 vec![Answer::NotLeader { leader, ring_version: self.ring_version.get() }; count]
             }
         };
+        // The entry for a stuck script leaves out the earlier writes of the script's run.
+        let has_whole_runs = taken.first().is_some_and(|write| write.begins_request);
+        for (write, answer) in taken.iter().zip(&answers).filter(|_| is_logged && has_whole_runs) {
+            write.respond.frame_end().into_iter().for_each(|end| end.note_answer(answer));
+        }
         answer_all(taken, answers.into_iter())
     }
 
@@ -182,6 +194,9 @@ impl Proposer {
         if start == Start::Ahead {
             let mut ahead = timed(true).await;
             self.overlap.until_replicated().await;
+            if !have_predecessors_succeeded(taken) {
+                return EvaluatedBatch::default();
+            }
             if !ahead.batch.items.is_empty() && self.machine.adopt(&mut ahead) {
                 return ahead;
             }
@@ -237,6 +252,10 @@ impl Proposer {
             Outcome::NotHere => Answer::NotHere { ring_version: self.ring_version.get() },
         }
     }
+}
+
+fn have_predecessors_succeeded(taken: &PendingReplies) -> bool {
+    taken.iter().all(|write| write.respond.predecessor_stage() == Stage::Succeeded)
 }
 
 /// Sends each write its answer, and returns the number of requests.

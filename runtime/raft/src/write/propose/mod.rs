@@ -24,7 +24,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::mutant::Mutant;
-use dkc_cluster::wire::Answer;
+use dkc_cluster::wire::{Answer, RUN_MAX};
 use dkc_platform::clock::grid;
 use dkc_platform::histogram::Histogram;
 use dkc_services::scripts::ScriptEvaluator;
@@ -48,6 +48,7 @@ use super::overlap::Overlap;
 use super::pause::WritePause;
 use super::queued::AdmittedWrite;
 use super::split_fence::{Permit, SplitFence};
+use super::successors::Successors;
 use super::unlogged::ReadCheck;
 use crate::hibernate::Hibernation;
 use crate::machine::{Machine, Raft};
@@ -108,6 +109,7 @@ impl Proposer {
         let mut poll_timer = grid::interval(EXPIRY_POLL_INTERVAL);
         let mut waiting: Vec<AdmittedWrite> = Vec::new();
         let mut pace = BatchPacer::new(Instant::now());
+        let mut successors = Successors::default();
         let mut holds = self.pause.changes();
         // Set when an entry may contain a write that the leader evaluates, such as a script. No other entry
         // is proposed while it is in flight, because an entry applied before it would void its effects (S1).
@@ -118,6 +120,7 @@ impl Proposer {
         let (mut metrics, mut overlaps) = (self.raft.metrics(), self.overlap.subscribe());
         loop {
             overlaps.mark_unchanged();
+            successors.sort(&mut waiting, |frame| self.is_worth_holding(frame));
             let held_until = self.pause.held_until();
             let (base, is_new_leader) = {
                 let metrics = metrics.borrow_and_update();
@@ -153,7 +156,12 @@ impl Proposer {
                 && lingers_until.is_none()
                 && let start = match in_flight.len() {
                     0 => Start::Idle,
-                    1 if !is_removal_due && self.may_go_ahead(&waiting, &locks) => Start::Ahead,
+                    1 if !is_removal_due
+                        && self.may_go_ahead(waiting.iter().chain(successors.after_entry()), &locks) =>
+                    {
+                        successors.offer(&mut waiting);
+                        Start::Ahead
+                    }
                     _ => Start::Beside,
                 }
                 && let Some((batch, taken, permit)) =
@@ -162,6 +170,7 @@ impl Proposer {
                 pace.entry_started();
                 in_flight.push(self.propose(batch, taken, base, permit, start));
             }
+            successors.sort(&mut waiting, |frame| self.is_worth_holding(frame));
             is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
             let next_check_at = held_until
@@ -186,7 +195,7 @@ impl Proposer {
                 () = wait_until(next_check_at), if next_check_at.is_some() => {}
                 () = self.lock_signals.has_reader.notified(), if lingers_until.is_some() => locks.stop_lingering(),
                 Ok(()) = holds.changed() => {}
-                Ok(()) = overlaps.changed(), if is_alone && !waiting.is_empty() => {}
+                Ok(()) = overlaps.changed(), if is_alone && !(waiting.is_empty() && successors.is_empty()) => {}
                 Ok(()) = metrics.changed(), if awaits_term => {}
                 () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.may_begin_removal() && !is_alone => {
                     if self.is_something_expired() {
@@ -215,10 +224,20 @@ impl Proposer {
     }
 
     /// Transactions across tablets are planned from the locks that the entry before has left.
-    fn may_go_ahead(&self, waiting: &[AdmittedWrite], locks: &LockQueue) -> bool {
-        self.overlap.may_go_ahead(waiting.iter().map(count_scripts))
+    fn may_go_ahead<'w>(
+        &self,
+        mut waiting: impl Iterator<Item = &'w AdmittedWrite> + Clone,
+        locks: &LockQueue,
+    ) -> bool {
+        self.overlap.may_go_ahead(waiting.clone().map(count_scripts))
             && locks.is_empty()
-            && waiting.iter().all(|queued| queued.write.item.write.step().is_none())
+            && waiting.all(|queued| queued.write.item.write.step().is_none())
+    }
+
+    /// A small frame takes an entry that its sender could have filled, so it must gain from an evaluation
+    /// ahead. The refusal makes the sender collect more commands for its next frames.
+    fn is_worth_holding(&self, frame: &AdmittedWrite) -> bool {
+        frame.command_count() >= RUN_MAX || self.overlap.is_worth_an_entry(count_scripts(frame))
     }
 
     /// Takes the writes for the next entry from `waiting`, or returns `None` if no entry may start now. Sets
@@ -267,7 +286,7 @@ impl Proposer {
                 |queued, test| queued.all().any(|one| test(&one.write.item.write)),
                 self.tuning.memcached_value_max_bytes(),
             );
-            let (batch, taken) = next_batch(waiting, ready);
+            let (batch, taken) = next_batch(waiting, ready, start == Start::Ahead);
             if !batch.items.is_empty() {
                 return Some((batch, taken, permit));
             }

@@ -5,6 +5,7 @@ use dkc_cluster::wire::Answer;
 use dkc_tablet::Batch;
 use tokio::time::Instant;
 
+use crate::chain::{FrameEnd, Stage};
 use crate::limits::BATCH_BYTES_MAX;
 use crate::respond::ReplySender;
 use crate::write::queued::{AdmittedWrite, QueuedWrite};
@@ -44,9 +45,14 @@ pub(super) fn separate_decisions(ready: &mut [AdmittedWrite]) -> usize {
 }
 
 /// Takes the writes for the next entry from the front of the queue. They have the same epoch and fit the
-/// limits of one entry. Writes that are withdrawn or past their deadline are answered with `Busy`. The caller
-/// sets the batch's time.
-pub(super) fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> (Batch, PendingReplies) {
+/// limits of one entry. Writes that are withdrawn or past their deadline are answered with `Busy`. So is a
+/// chained frame whose predecessor has not succeeded. With `is_ahead`, it is enough that the predecessor is
+/// in the entry in flight. The caller sets the batch's time.
+pub(super) fn next_batch(
+    waiting: &mut Vec<AdmittedWrite>,
+    count_max: usize,
+    is_ahead: bool,
+) -> (Batch, PendingReplies) {
     let now = Instant::now();
     let count = count_fitting(waiting).min(count_max);
     let writes: usize = waiting[..count].iter().map(|request| 1 + request.followers.len()).sum();
@@ -58,6 +64,7 @@ pub(super) fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> 
         if until <= now || !respond.claim() {
             respond.send(Answer::Busy);
         } else {
+            respond.frame_end().into_iter().for_each(FrameEnd::note_entry);
             batch.items.push(item);
             taken.push(PendingWriteReply {
                 respond,
@@ -70,6 +77,11 @@ pub(super) fn next_batch(waiting: &mut Vec<AdmittedWrite>, count_max: usize) -> 
         }
     };
     for first in waiting.drain(..count) {
+        let before = first.write.respond.predecessor_stage();
+        if before != Stage::Succeeded && !(is_ahead && before == Stage::InEntry) {
+            first.answer_all(&Answer::Busy);
+            continue;
+        }
         take(first.write, first.reservation, true);
         first.followers.into_iter().for_each(|next| take(next.write, next.reservation, false));
     }
@@ -105,6 +117,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::chain::ChainLink;
     use crate::limits::ENTRY_MAX_BYTES;
     use crate::respond::WriteClaim;
     use crate::write_budget::WriteBudget;
@@ -134,7 +147,7 @@ mod tests {
             sizes.map(|(sequence, (bytes, is_late))| write(sequence as u64, *bytes, *is_late)).collect();
         let mut batches = Vec::new();
         while !waiting.is_empty() {
-            let (batch, _) = next_batch(&mut waiting, usize::MAX);
+            let (batch, _) = next_batch(&mut waiting, usize::MAX, false);
             batches.push(batch.items.iter().map(|item| item.sequence).collect::<Vec<_>>());
         }
         assert_eq!(batches, want_batches);
@@ -216,7 +229,12 @@ mod tests {
         let run = AdmittedWrite { followers: vec![write(2, third, false)], ..write(1, third, false) };
         let mut waiting = vec![write(0, third, false), run, write(3, 10, false)];
         let mut next = || {
-            next_batch(&mut waiting, usize::MAX).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>()
+            next_batch(&mut waiting, usize::MAX, false)
+                .0
+                .items
+                .iter()
+                .map(|item| item.sequence)
+                .collect::<Vec<_>>()
         };
         assert_eq!([next(), next()], [vec![0], vec![1, 2, 3]]);
     }
@@ -232,7 +250,7 @@ mod tests {
         let (early, late) = (WriteClaim::default(), WriteClaim::default());
         let mut waiting = vec![decision(0, &early), decision(1, &late)];
         assert!(early.take());
-        let (batch, _) = next_batch(&mut waiting, usize::MAX);
+        let (batch, _) = next_batch(&mut waiting, usize::MAX, false);
         assert_eq!(Vec::from_iter(batch.items.iter().map(|item| item.sequence)), [1]);
         assert!(!late.take());
     }
@@ -254,6 +272,33 @@ mod tests {
             let mut ready = Vec::from_iter(kinds.chars().zip(0..).map(queued));
             assert_eq!(separate_decisions(&mut ready), count, "{kinds}");
             assert_eq!(Vec::from_iter(ready.iter().map(|one| one.write.item.sequence)), order, "{kinds}");
+        }
+    }
+
+    #[test]
+    fn a_chained_frame_joins_an_entry_only_after_its_predecessor() {
+        let (succeed, fail) = (Answer::Reply(dkc_kv::Reply::Done), Answer::Busy);
+        for (is_in_entry, answer, want) in [
+            (false, None, [false, false]),
+            (true, None, [false, true]),
+            (true, Some(succeed), [true, true]),
+            (true, Some(fail), [false, false]),
+        ] {
+            let (end, predecessor) = FrameEnd::new(false);
+            if is_in_entry {
+                end.note_entry();
+            }
+            answer.iter().for_each(|answer| end.note_answer(answer));
+            let count_taken = |is_ahead| {
+                let mut run = AdmittedWrite { followers: vec![write(2, 0, false)], ..write(1, 0, false) };
+                run.write.respond.join_chain(ChainLink { predecessor: Some(predecessor.clone()), end: None });
+                next_batch(&mut vec![run], usize::MAX, is_ahead).0.items.len()
+            };
+            assert_eq!(
+                [false, true].map(count_taken),
+                want.map(|is_taken| 2 * usize::from(is_taken)),
+                "{answer:?}"
+            );
         }
     }
 
