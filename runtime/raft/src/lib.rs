@@ -84,6 +84,7 @@ pub mod repair;
 pub mod replication;
 pub mod respond;
 mod ring_version;
+mod rounds;
 mod service_host;
 #[cfg(feature = "simulation")]
 pub mod simulated_runtime;

@@ -14,6 +14,7 @@ use dkc_services::quotas::Quotas;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use crate::rounds::Rounds;
 use crate::write_budget::WriteBudget;
 
 /// The capacity of a tablet's write channel, which is the largest valid value of `tablet_queue_max`. Unused
@@ -50,6 +51,7 @@ pub struct Tuning {
     pub decisions: FeedGate,
     /// Measures the silence of other servers. The server makes it tick.
     pub awake: Arc<AwakeClock>,
+    pub(crate) rounds: Arc<Rounds>,
 }
 
 impl Tuning {
@@ -72,6 +74,7 @@ impl Tuning {
             feed: Arc::default(),
             decisions: FeedGate::default(),
             awake: Arc::default(),
+            rounds: Arc::default(),
         };
         tuning.set(parameters);
         Arc::new(tuning)

@@ -7,7 +7,7 @@
 //! outcome is not known, the answer is `Unknown`.
 //!
 //! *Invariant (O1):* a run is never divided among entries. An entry applies a prefix of its items, so a write
-//! of a run is never applied before its predecessor.
+//! of a run is never applied before its predecessor. Only the error of a stuck script may be logged earlier.
 //!
 //! *Invariant (W1):* an entry is planned and evaluated on a state that has all entries of earlier terms, and
 //! is appended only in the term in which it was planned. A new leader's log may hold committed writes that it
@@ -108,7 +108,7 @@ impl Proposer {
         let mut in_flight = FuturesUnordered::new();
         let mut poll_timer = grid::interval(EXPIRY_POLL_INTERVAL);
         let mut waiting: Vec<AdmittedWrite> = Vec::new();
-        let mut pace = BatchPacer::new(Instant::now());
+        let mut pace = BatchPacer::new(self.tuning.rounds.clone());
         let mut successors = Successors::default();
         let mut holds = self.pause.changes();
         // Set when an entry may contain a write that the leader evaluates, such as a script. No other entry
@@ -149,11 +149,9 @@ impl Proposer {
             let lingers_until = locks.lingers_until(&waiting);
             let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
             let slowed_until = self.log_ends.growth.paused_until();
-            while held_until.is_none()
-                && slowed_until.is_none()
-                && !awaits_time
-                && !awaits_term
-                && lingers_until.is_none()
+            let is_free =
+                held_until.or(slowed_until).or(lingers_until).is_none() && !awaits_time && !awaits_term;
+            while is_free
                 && let start = match in_flight.len() {
                     0 => Start::Idle,
                     1 if !is_removal_due
@@ -165,19 +163,20 @@ impl Proposer {
                     _ => Start::Beside,
                 }
                 && let Some((batch, taken, permit)) =
-                    self.next_entry(&mut waiting, &mut locks, &pace, start, &mut is_alone)
+                    self.next_entry(&mut waiting, &mut locks, &mut pace, start, &mut is_alone)
             {
-                pace.entry_started();
+                pace.entry_started((!is_alone).then(Instant::now));
                 in_flight.push(self.propose(batch, taken, base, permit, start));
             }
             successors.sort(&mut waiting, |frame| self.is_worth_holding(frame));
+            pace.note_remaining(count_for_pacing(&waiting), is_free);
             is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
             let next_check_at = held_until
                 .or(slowed_until)
                 .or(time_at)
                 .or(lingers_until)
-                .or_else(|| pace.next_check_at(waiting.len()))
+                .or(pace.next_round_at())
                 .or(locks.recheck_at().filter(|_| in_flight.is_empty()))
                 .filter(|_| !awaits_term || held_until.is_some());
             tokio::select! {
@@ -196,6 +195,7 @@ impl Proposer {
                 () = self.lock_signals.has_reader.notified(), if lingers_until.is_some() => locks.stop_lingering(),
                 Ok(()) = holds.changed() => {}
                 Ok(()) = overlaps.changed(), if is_alone && !(waiting.is_empty() && successors.is_empty()) => {}
+                () = pace.until_round_starts(), if pace.next_round_at().is_some() => {}
                 Ok(()) = metrics.changed(), if awaits_term => {}
                 () = self.wait_for_expiry(&mut poll_timer), if held_until.is_none() && pace.may_begin_removal() && !is_alone => {
                     if self.is_something_expired() {
@@ -234,8 +234,9 @@ impl Proposer {
             && waiting.all(|queued| queued.write.item.write.step().is_none())
     }
 
-    /// A small frame takes an entry that its sender could have filled, so it must gain from an evaluation
-    /// ahead. The refusal makes the sender collect more commands for its next frames.
+    /// Returns whether a chained frame may wait for its predecessor. A small frame costs an extra entry, so
+    /// it may wait only if evaluating its scripts ahead saves enough time. Otherwise it gets `Busy`, and its
+    /// sender collects more commands for its next frames.
     fn is_worth_holding(&self, frame: &AdmittedWrite) -> bool {
         frame.command_count() >= RUN_MAX || self.overlap.is_worth_an_entry(count_scripts(frame))
     }
@@ -246,7 +247,7 @@ impl Proposer {
         &self,
         waiting: &mut Vec<AdmittedWrite>,
         locks: &mut LockQueue,
-        pace: &BatchPacer,
+        pace: &mut BatchPacer,
         start: Start,
         is_alone: &mut bool,
     ) -> Option<(Batch, PendingReplies, Option<Permit<'_>>)> {
