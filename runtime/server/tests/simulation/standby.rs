@@ -23,6 +23,7 @@ use crate::accounts::{self, Accounts};
 use crate::clients::{Client, key, number_of, pause};
 use crate::cluster::Cluster;
 use crate::feed::{ask, changes};
+use crate::leases::seeds_with;
 use crate::record::Record;
 use crate::{checkers, faults, healing, number, operators};
 
@@ -35,6 +36,7 @@ const CHAINS: u32 = 2;
 /// The keys of chain N have the numbers from `(N + 1) * CHAIN_KEYS` on. Its counter is the key N.
 const CHAIN_KEYS: u32 = 1_000_000;
 const FAULTS_FOR: Duration = Duration::from_secs(10);
+const SLOW_LINK_MAX_MS: u64 = 40;
 const ORDER_MAX: Duration = Duration::from_secs(180);
 /// The standby's hosts have the numbers after this one.
 const SECOND_SITE: u32 = 100;
@@ -286,6 +288,31 @@ impl Run {
     }
 }
 
+/// Writes the chains and follows the feed in one cluster whose only fault is that some links are slow. Its
+/// servers then answer the request for a marker at different times. Returns whether a marker was wrong.
+async fn a_marker_is_wrong_over_slow_links() -> bool {
+    let (run, cluster) = (Run::default(), Cluster::new(3, 3, 0));
+    cluster.found().await.expect("it is founded");
+    let writer = Client::new(1, &cluster, cluster.initial_members.clone());
+    let slowing = async {
+        // The leaders have then spread over the servers.
+        sleep(FAULTS_FOR / 2).await;
+        for (from, to) in
+            cluster.all().iter().flat_map(|from| cluster.all().into_iter().map(move |to| (from, to)))
+        {
+            if world().chance(40) {
+                world().network().slow_down(from.host(), to.host(), SLOW_LINK_MAX_MS);
+            }
+        }
+        sleep(FAULTS_FOR).await;
+        run.is_over.set(true);
+    };
+    let writing = join_all((0..CHAINS).map(|chain| run.write(&writer, chain)));
+    tokio::join!(biased; slowing, writing, run.follow(&cluster));
+    dkc_raft::observe::take_applied();
+    checkers::violations(&run.record).first().inspect(|violation| println!("{violation}")).is_some()
+}
+
 /// Cuts the network between the sites now and then, in one direction or in both.
 async fn break_link(primary: &Cluster, standby: &Cluster, until: Instant) {
     while Instant::now() + Duration::from_secs(4) < until {
@@ -335,19 +362,19 @@ fn markers_and_the_standby_show_only_states_that_the_primary_had() {
 }
 
 #[test]
+fn a_marker_shows_one_moment_although_the_servers_answer_at_different_times() {
+    assert_eq!(seeds_with(None, a_marker_is_wrong_over_slow_links), [0_u64; 0]);
+    let detecting = seeds_with(Some(Mutant::MarkerTooEarly), a_marker_is_wrong_over_slow_links);
+    println!("MarkerTooEarly: seeds {detecting:?}");
+    assert!(!detecting.is_empty(), "MarkerTooEarly was not noticed");
+}
+
+#[test]
 fn the_mutants_of_the_feed_and_the_standby_are_noticed() {
-    use Mutant::{FeedReordered, FeedSkipsEntry, MarkerTooEarly, StandbyReadsWhileApplying, TwoPrimaries};
-    // Each search starts at the seed that last detected its mutant. An outdated seed only costs time.
-    let known = [
-        (FeedSkipsEntry, 1),
-        (FeedReordered, 1),
-        (MarkerTooEarly, 288),
-        (TwoPrimaries, 1),
-        (StandbyReadsWhileApplying, 1),
-    ];
-    for (mutant, first) in known {
+    use Mutant::{FeedReordered, FeedSkipsEntry, StandbyReadsWhileApplying, TwoPrimaries};
+    for mutant in [FeedSkipsEntry, FeedReordered, TwoPrimaries, StandbyReadsWhileApplying] {
         Mutant::set_active(Some(mutant));
-        let mut seeds = first..first + MUTANT_SEEDS_MAX;
+        let mut seeds = 1..=MUTANT_SEEDS_MAX;
         let detected = seeds.find_map(|seed| Some((seed, violation(seed, &mut BTreeMap::new())?)));
         Mutant::set_active(None);
         println!("{mutant:?}: {:?}", detected.unwrap_or_else(|| panic!("{mutant:?} was not noticed")));
