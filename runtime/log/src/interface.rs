@@ -17,6 +17,7 @@ pub trait Acknowledgement: Send {
     fn stage(&mut self);
 }
 
+/// Stages all replies, and then sends them by dropping `all`.
 pub(crate) fn acknowledge(mut all: Vec<Box<dyn Acknowledgement>>) {
     all.iter_mut().for_each(|acknowledgement| acknowledgement.stage());
 }

@@ -111,8 +111,10 @@ impl<P: Protocol> Connection<'_, P> {
         first.is_some() && calls[1..].iter().all(|call| place_of(call) == first)
     }
 
-    /// Executes and answers the batch and those that can follow it. Returns the first batch that has not been
-    /// sent, which may be empty, and the action after it.
+    /// Executes and answers `first`, and continues with the following batches while they can be sent early.
+    ///
+    /// Returns the batch that was being collected when the chain ended, which may be empty, and the
+    /// connection's next step. The caller must execute that batch.
     pub(super) async fn run_chain(
         &mut self,
         first: PipelineBatch<P>,

@@ -21,8 +21,10 @@ pub(super) struct Execution<'e, 'a, P: Protocol> {
     pub admit: Arc<dyn AdmitValue>,
 }
 
-/// Executes the plan and returns the outcomes of the calls, after any fallbacks. `outcomes` has those of the
-/// first calls if they have already run.
+/// Executes the plan and returns one outcome for each call, after any fallbacks.
+///
+/// If the first calls have already run, pass their results in `outcomes` and leave these calls out of the
+/// plan. Otherwise, pass an empty vector.
 pub(super) async fn execute<P: Protocol>(
     connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,

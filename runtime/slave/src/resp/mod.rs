@@ -338,8 +338,9 @@ impl Protocol for Resp {
         self.as_barrier(parsed)
     }
 
-    /// With its replies, a tracking connection sends the invalidations for all writes that it has parsed.
-    /// Parsing ahead would send those of the next batch too early.
+    /// Returns false while `CLIENT TRACKING` is on. The replies to a batch then include an invalidation
+    /// message for every write parsed so far. If the next batch were already parsed, the client would receive
+    /// its invalidation messages before its writes had run.
     fn may_parse_ahead(&self) -> bool {
         self.tracking.is_none()
     }
